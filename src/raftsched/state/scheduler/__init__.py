@@ -1,1 +1,48 @@
-"""The fair scheduler."""
+"""The fair scheduler: keeps the ready queue, and decides which ready executions each lease gets.
+
+Fire (state/commands/fire.py) adds PENDING executions, and Lease (state/commands/lease.py) takes them out. Everything
+here changes on the core thread, and is rebuilt from the store when a node starts. The choice depends on the store and
+the Lease command alone, so every replica grants the same lease.
+
+The ready executions form a tree of four levels:
+
+    queue -> priority -> tenant queue -> lane -> executions, oldest first
+
+A *tenant queue* holds the executions of one tenant at one priority of a queue. A *lane* is the FIFO subqueue within it
+for one handler and concurrency key (and, from level 3 on, one namespace), so the same limits apply to all executions of
+a lane. A lane's key begins with the keys of its ancestors (store/queues/lane_keys.py); the code calls the key of any
+node of the tree a *prefix*.
+
+A lease of n executions is allocated from the top down (`round_robin.py`):
+
+1. Queues are served in the order in which the command names them.
+2. Within a queue the highest priority goes first. One execution in ten goes to the lower priorities, round-robin, so
+   that they do not starve.
+3. Within a priority, tenants are served by weighted round-robin. A tenant's quantum is its weight, 1 by default.
+4. Within a tenant queue, lanes are served round-robin, with a quantum of one execution.
+5. Each lane gives up its oldest executions (`selection.py`).
+
+Each round-robin has a stored *cursor*, so the next lease continues where this one stopped. Concurrency and rate limits
+(`limits.py`) cap what a queue, tenant, handler or concurrency key may get, and the remainder goes to the others.
+
+Example: a worker asks for 20 executions of a queue in which every lane has a backlog.
+
+    priority 9   tenant A, weight 2   lane `send`                           gets 8
+                                      lane `bounce`, concurrency limit 4    gets 4
+                 tenant B, weight 1   lane `send`                           gets 6
+    priority 1   tenant A             lane `digest`                         gets 2
+
+Priority 1 gets a tenth of the lease. A and B split the other 18 by their weights, 12 to 6. A's lanes would get 6 each,
+but the limit stops `bounce` at 4, so `send` gets 8. The next lease finds the limit exhausted and *throttles* `bounce`:
+leases skip that lane at no cost until one of its executions ends (`lanes.py`, `lane_trees.py`).
+
+The other parts:
+
+* `ready.py` is the entry point, and stores the ready queue. `mixed_lanes.py` stores executions of many lanes in one
+  row.
+* A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). A group that
+  cannot run everything in its queue sees only its own lanes (`worker_group_lanes.py`), and has its own cursors
+  (`worker_group_cursors.py`).
+* Executions that may have crashed their workers wait in separate ready queues (`suspects.py`).
+* `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
+"""

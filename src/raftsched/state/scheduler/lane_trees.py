@@ -1,4 +1,9 @@
-"""Sorted trees of the lanes that can be leased from: queue, priority, tenant, and the rest of the lane."""
+"""Sorted trees of the lanes that a lease can take executions from.
+
+The levels of a tree are queue, priority, tenant queue and lane, and each node is identified by its key prefix. A lane
+is *open* if it is neither empty nor throttled. lanes.py maintains the trees, and round_robin.py traverses them in key
+order.
+"""
 
 from bisect import bisect_left
 from collections.abc import Sequence
@@ -7,30 +12,37 @@ from raftsched.model.sums import add_count
 from raftsched.store.executions.columns import ranges
 from raftsched.store.queues import lane_keys
 
-# The length of a prefix's parent in the tree, by the prefix's own length.
+# Maps the length of a prefix to the length of its parent's prefix.
 PARENT_BYTES = {
     lane_keys.LANE_BYTES: lane_keys.TENANT_QUEUE_BYTES,
     lane_keys.TENANT_QUEUE_BYTES: lane_keys.PRIORITY_PREFIX_BYTES,
     lane_keys.PRIORITY_PREFIX_BYTES: lane_keys.QUEUE_BYTES,
 }
-# Removing one item from a longer list costs more than finding it.
+# In a list longer than this, deleting an item costs more than finding it, so deletions are batched.
 _LONG = 2_000
 
 
 class Tree:
-    """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
+    """The open lanes, arranged by their common prefixes. Its owner, a `Lanes`, changes it on the core thread.
+
+    Invariant: a prefix is listed under its parent exactly if it is not throttled, and is either a non-empty lane of
+    this tree or has children. A throttled tenant queue keeps its own list of lanes, so that it can be relinked in one
+    step.
+    """
 
     def __init__(self, counts: dict[bytes, int], throttled: dict[bytes, int]) -> None:
-        # Shared by all trees.
+        # The owner's counts by lane, and its throttled prefixes. All of its trees share these, and only read them.
         self._counts, self._throttled = counts, throttled
-        # Executions whose lanes and shares are not parked, by queue.
+        # By queue: the number of executions whose lane and tenant queue are both not throttled. Holds no zeros.
         self.open: dict[bytes, int] = {}
-        # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
+        # By tenant queue: the number of executions in its open lanes. An entry is made when the tenant queue is first
+        # throttled, so tenants that never reach a limit cost nothing here.
         self.open_by_tenant_queue: dict[bytes, int] = {}
-        # For each prefix, sorted: the next longer prefixes of its lanes that are neither empty nor parked.
+        # By prefix: the prefixes of its children, sorted. No list is empty.
         self.parts: dict[bytes, list[bytes]] = {}
 
     def link(self, prefix: bytes) -> None:
+        """Links a prefix into the tree, with any missing ancestors. Stops at the first prefix that is throttled."""
         while (start := PARENT_BYTES.get(len(prefix))) and prefix not in self._throttled:
             prefix, part = prefix[:start], prefix
             parts = self.parts.get(prefix)
@@ -42,7 +54,10 @@ class Tree:
             self.parts[prefix] = [part]
 
     def unlink(self, prefixes: Sequence[bytes]) -> None:
-        """The prefixes have one length. A lease empties neighbours, so a long list closes up only once."""
+        """Unlinks prefixes of one length, and the ancestors that are left without children.
+
+        A lease tends to empty adjacent lanes, so they are deleted from a long list in slices.
+        """
         while prefixes and (start := PARENT_BYTES.get(len(prefixes[0]))):
             emptied: list[bytes] = []
             from_long: dict[bytes, list[int]] = {}
@@ -68,7 +83,7 @@ class Tree:
             prefixes = emptied
 
     def change_open(self, tenant_queue: bytes, by: int) -> None:
-        """Changes the count of executions in the share's lanes that are not parked."""
+        """Adds `by` to the number of executions in a tenant queue's open lanes."""
         if tenant_queue in self.open_by_tenant_queue:
             add_count(self.open_by_tenant_queue, tenant_queue, by)
         if tenant_queue not in self._throttled:
@@ -94,16 +109,21 @@ class Tree:
 
 
 class LimitedTree(Tree):
-    """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
+    """A separate tree for many lanes that one limit blocks, so that all of them can be throttled with one flag.
+
+    The limit belongs to a handler, or to a concurrency key with one value of `concurrency_limit`.
+    """
 
     def __init__(
         self, counts: dict[bytes, int], throttled: dict[bytes, int], slot: int, concurrency_limit: int
     ) -> None:
         super().__init__(counts, throttled)
+        # The number that identifies the limit; see limits.py.
         self.slot = slot
-        # 0: a handler's.
+        # The limit that the jobs set for their concurrency key, or 0 if the limit is a handler's.
         self.concurrency_limit = concurrency_limit
+        # True while the limit is known to be exhausted. Leases then skip the whole tree.
         self.is_throttled = False
-        # All lanes, parked ones too, and their number by queue.
+        # All non-empty lanes of this tree, including throttled ones, and their number by queue.
         self.lanes: set[bytes] = set()
         self.queues: dict[bytes, int] = {}

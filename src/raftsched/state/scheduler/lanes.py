@@ -1,11 +1,13 @@
-"""The lanes of the ready queue that hold executions, arranged by queue, priority and tenant, in memory.
+"""The in-memory index of the ready queue's non-empty lanes, by queue, priority and tenant.
 
-A lane that a limit holds back is parked: it is left out until that limit has room again, so that a backlog that must
-wait costs a lease nothing. Parking is only a shortcut. A parked lane could not be leased from anyway, so a replica that
-has just started, and has parked nothing, leases the same.
+A lane, tenant queue or queue whose limit is exhausted is *throttled*: it is unlinked from the index until the limit has
+capacity again, so a backlog that must wait costs a lease nothing. Throttling is only an optimization. Nothing could be
+leased from a throttled lane anyway, so a replica that has just started, and has throttled nothing yet, grants the same
+leases.
 
-The limit of a handler or a concurrency key may hold back very many lanes, one for each tenant say, and let one
-execution through at a time. Such lanes then have a tree of their own, which is shut and opened as a whole.
+The limit of a handler or a concurrency key may block very many lanes, such as one for each tenant, and admit one
+execution at a time. Relinking all of those lanes after each execution would be slow. They therefore move to a separate
+tree, which is throttled and unthrottled as a whole.
 """
 
 from __future__ import annotations
@@ -19,43 +21,59 @@ from raftsched.state.scheduler.lane_trees import LimitedTree, Tree
 from raftsched.state.scheduler.limits import handler_slot, key_slot
 from raftsched.store.queues import lane_keys
 
-# A lane with so many ready executions is full: there is no hurry to fire more of it. The number exceeds all nodes'
-# firing for one lane while workers have enough, so a lane that is alone is never full.
+# A lane with this many ready executions is *full*: there is no hurry to fire more for it (dispatch/fire_ahead.py). The
+# nodes together stop firing for a single lane below this number while its workers have enough, so a lane that is alone
+# never becomes full.
 FULL = 24_000
-# Lanes that such a limit holds back one by one; when there are more, they get a tree of their own.
+# When one handler's or concurrency key's limit throttles more lanes than this, they move to a separate tree.
 MOST_THROTTLED_SINGLY = 64
 
 
 class Lanes:
-    """A prefix is a whole lane, a share (a tenant at a priority of a queue), a priority of a queue, or a queue."""
+    """Counts the ready executions of each lane, and indexes the *open* lanes: those that are neither empty nor
+    throttled.
+
+    A prefix is the key of a lane, a tenant queue, a priority or a queue. A slot is the number of a limit (limits.py).
+
+    Only the core thread changes it. `change` follows the ready queue. The allocator throttles what it finds blocked. A
+    prefix is unthrottled when a lease under its limit ends, when the limit changes, or when a rate limit has refilled.
+
+    Invariants:
+
+    * Each non-empty lane belongs to exactly one tree: a `LimitedTree` if that tree's `lanes` has it, else `_common`.
+    * Whatever is throttled could not be leased from. The converse does not hold: an open lane may be blocked by a limit
+      that no lease has checked yet.
+    """
 
     def __init__(self) -> None:
-        # Executions by lane; no zeros.
+        # The number of ready executions by lane. Holds no zeros.
         self.counts: dict[bytes, int] = {}
-        # Lanes with FULL executions or more.
+        # The lanes that have at least FULL executions.
         self._full: set[bytes] = set()
-        # Lanes that are not empty, parked ones too, by share.
+        # By tenant queue: the number of its non-empty lanes, including throttled ones. Holds no zeros.
         self.lane_counts: dict[bytes, int] = {}
-        # Lanes with a concurrency key that are not empty, by share.
+        # By tenant queue: how many of those lanes have a concurrency key. Holds no zeros.
         self.keyed_lane_counts: dict[bytes, int] = {}
-        # Prefixes that are parked, with the slot of the limit, and the other way round.
+        # Each throttled prefix with the slot of the limit that blocks it, and the reverse mapping.
         self._throttled: dict[bytes, int] = {}
         self._throttled_by: dict[int, dict[bytes, None]] = {}
+        # The tree of all lanes that are not in a `LimitedTree`.
         self._common = Tree(self.counts, self._throttled)
-        # The open lanes of each share that have no tree of their own, in order of key.
+        # By tenant queue: its open lanes in the common tree, in key order.
         self.open: Mapping[bytes, Sequence[bytes]] = self._common.parts
-        # By slot, and by queue and slot. None is empty.
+        # The separate trees by slot, and by queue and slot. A tree is dropped when its last lane becomes empty.
         self._limited: dict[int, LimitedTree] = {}
         self._limited_in: dict[bytes, dict[int, LimitedTree]] = {}
-        # When a rate lets something through again, by the slot of its limit.
+        # By slot: the time at which an exhausted rate limit admits its next execution.
         self._refills: dict[int, int] = {}
-        # Heaps of (time, slot), by queue, and b"" for all; an item that differs from _refills is outdated.
+        # Min-heaps of (time, slot) over `_refills`: one for each queue, and one for all queues under b"". An item that
+        # disagrees with `_refills` is stale, and is dropped when it reaches the top.
         self._refill_heaps: dict[bytes, list[tuple[int, int]]] = {}
 
     def change(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> list[bytes]:
-        """Adds executions to lanes of one queue, or removes them. Returns the lanes that have filled or emptied.
+        """Applies (lane, change of count) pairs to one queue. Returns the lanes that became empty or non-empty.
 
-        Each lane is named once, and all changes have the same sign.
+        Each lane appears once, and all changes have the same sign.
         """
         counts, lane_counts, keyed_lane_counts, common = (
             self.counts,
@@ -118,11 +136,11 @@ class Lanes:
 
     @property
     def has_full(self) -> bool:
-        """Whether a lane has FULL executions or more."""
+        """Whether any lane has at least FULL executions."""
         return bool(self._full)
 
     def priorities(self, queue: bytes) -> Sequence[bytes]:
-        """The priorities of a queue's open lanes, in order of key."""
+        """Returns the prefixes of a queue's priorities that have open lanes, highest priority first."""
         common = self._common.parts.get(queue, ())
         others = self._open_trees(queue)
         return sorted({*common, *(part for tree in others for part in tree.parts.get(queue, ()))}) if others else common
@@ -130,15 +148,17 @@ class Lanes:
     def children_after(
         self, prefix: bytes, last: bytes, has_capacity: Callable[[int, int], bool], *, inclusive: bool = False
     ) -> Iterator[bytes]:
-        """The shares of a priority, or the lanes of a share: each once, in key order from the ending `last` round.
+        """Yields each child of a priority or tenant queue once, in key order, starting after `prefix + last` and
+        wrapping.
 
-        Lanes that one limit holds back stop coming once `has_capacity` says that the limit is reached. `has_capacity` gets the
-        limit's slot, and for a concurrency key the limit too.
+        `last` is the round-robin cursor. With `inclusive`, the child at the cursor comes first instead of last.
+
+        The lanes of a `LimitedTree` stop being yielded as soon as `has_capacity(slot, concurrency_limit)` is false.
         """
         parts, last = self._common.parts.get(prefix, ()), prefix + last
         if not self._limited or not (others := self._open_trees(prefix[: lane_keys.QUEUE_BYTES])):
             start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
-            # The negative places come first.
+            # Negative indexes count from the end, so this range yields parts[start:] and then parts[:start].
             return map(parts.__getitem__, range(start - len(parts), start))
         return self._children_of_all_trees(prefix, last, has_capacity, others, inclusive=inclusive)
 
@@ -162,7 +182,11 @@ class Lanes:
         return _each_once(merge(common, *map(while_admitted, others)))
 
     def may_be_limited(self, tenant_queue: bytes, handlers: Collection[bytes]) -> bool:
-        """False if `open` has all open lanes of a share, and none has a concurrency key or one of these handlers."""
+        """Whether the lanes of a tenant queue must be checked against limits one by one.
+
+        False guarantees that `open` lists all of its open lanes, and that none of them has a concurrency key or one of
+        the limited `handlers`.
+        """
         if tenant_queue in self.keyed_lane_counts or (
             self._limited and self._open_trees(tenant_queue[: lane_keys.QUEUE_BYTES])
         ):
@@ -171,13 +195,16 @@ class Lanes:
         return bool(handlers) and (len(lanes) > 1 or lanes[0][lane_keys.LANE_HANDLER] in handlers)
 
     def open_count(self, queue: bytes) -> int:
-        """Executions of a queue that no limit is known to hold back."""
+        """Returns the number of a queue's ready executions that are not throttled."""
         if queue in self._throttled:
             return 0
         return self._common.open.get(queue, 0) + sum(tree.open.get(queue, 0) for tree in self._open_trees(queue))
 
     def throttle(self, prefix: bytes, slot: int, until_ms: int | None) -> None:
-        """Leaves out a lane, share or queue that the limit at `slot` holds back; until a time, if that is known."""
+        """Throttles a lane, tenant queue or queue, because the limit at `slot` is exhausted.
+
+        `until_ms` is the time at which a rate limit refills, or None if time alone does not restore capacity.
+        """
         if prefix in self._throttled:
             return
         if len(prefix) == lane_keys.LANE_BYTES:
@@ -204,9 +231,9 @@ class Lanes:
             self._create_limited_tree(slot, dict(_limits_of(prefix))[slot])
 
     def throttle_tree(self, slot: int, until_ms: int | None) -> None:
-        """Leaves out all lanes that have been gathered, which the limit at `slot` holds back."""
+        """Throttles the whole `LimitedTree` of the limit at `slot`. `until_ms` is as in `throttle`."""
         self._limited[slot].is_throttled = True
-        # The limit's queues are looked up on demand: there may be very many.
+        # The time goes only into the global heap, since the limit may span very many queues. `refill_ms` looks it up.
         self._schedule_refill(slot, until_ms, (b"",))
 
     @property
@@ -214,7 +241,7 @@ class Lanes:
         return bool(self._throttled or self._limited)
 
     def unthrottle(self, slots: Iterable[int]) -> None:
-        """The limits at these slots may let something through again."""
+        """Unthrottles everything that the limits at these slots have blocked, because they may have capacity again."""
         for slot in slots if self.has_throttled else ():
             if slot in self._throttled_by or slot in self._limited or slot in self._refills:
                 self._unthrottle(slot)
@@ -236,7 +263,7 @@ class Lanes:
         self._refills.pop(slot, None)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
-        """Brings back the lanes that waited for a time that has come."""
+        """Unthrottles everything whose rate limit has refilled by `now_ms`."""
         while True:
             refill_ms = self._next_refill_ms(b"")
             if refill_ms is None or now_ms < refill_ms:
@@ -244,12 +271,12 @@ class Lanes:
             self._unthrottle(self._refill_heaps[b""][0][1])
 
     def refill_ms(self, queue: bytes) -> int | None:
-        """When the next of the rates that hold something of a queue back lets it through."""
+        """Returns the earliest time at which a rate limit that throttles a part of the queue refills, or None."""
         times = [self._refills.get(slot) for slot, tree in self._limited_in.get(queue, {}).items() if tree.is_throttled]
         return min((time_ms for time_ms in (self._next_refill_ms(queue), *times) if time_ms is not None), default=None)
 
     def forget_queue(self, queue: bytes) -> None:
-        """Forgets the outdated refill times of an empty queue that is gone."""
+        """Drops the stale refill times of an empty queue whose name has been removed."""
         self._refill_heaps.pop(queue, None)
 
     def _next_refill_ms(self, queue: bytes) -> int | None:
@@ -266,17 +293,18 @@ class Lanes:
             return
         self._refills[slot] = until_ms
         for queue in queues:
-            # Drops outdated items. Nothing else does on a node that no worker of the queue is connected to.
+            # This call drops stale items. On a node without workers for the queue, nothing else would drop them.
             self._next_refill_ms(queue)
             heappush(self._refill_heaps.setdefault(queue, []), (until_ms, slot))
 
-    # --- trees of lanes that a limit holds back together --------------------------------------------------------------
+    # --- separate trees for the lanes of one limit ---
 
     def _open_trees(self, queue: bytes) -> list[LimitedTree]:
         trees = self._limited_in.get(queue)
         return [tree for tree in trees.values() if not tree.is_throttled] if trees else []
 
     def _tree_of(self, lane: bytes, *, is_new: bool = False) -> Tree:
+        """Returns the lane's tree. A lane that `is_new` first joins the separate tree of its limit, if there is one."""
         for slot, concurrency_limit in _limits_of(lane) if self._limited else ():
             tree = self._limited.get(slot)
             if tree is None or tree.concurrency_limit != concurrency_limit:
@@ -288,7 +316,7 @@ class Lanes:
         return self._common
 
     def _create_limited_tree(self, slot: int, concurrency_limit: int) -> None:
-        """Gives the lanes that a limit holds back a tree of their own."""
+        """Creates a throttled `LimitedTree`, and moves the lanes that this limit has throttled into it."""
         tree = self._limited[slot] = LimitedTree(self.counts, self._throttled, slot, concurrency_limit)
         tree.is_throttled = True
         throttled = self._throttled_by[slot]
@@ -298,7 +326,7 @@ class Lanes:
                 self._move(lane, tree)
 
     def _move(self, lane: bytes, tree: LimitedTree) -> None:
-        """Moves a lane that was parked elsewhere into this tree."""
+        """Moves a lane, which is already unlinked from its previous tree, into `tree`."""
         before = self._tree_of(lane)
         if isinstance(before, LimitedTree):
             self._leave_tree(before, lane)
@@ -326,14 +354,14 @@ class Lanes:
 
 
 def _limits_of(lane: bytes) -> list[tuple[int, int]]:
-    """The slots of the limits of a lane's handler and concurrency key, with the limit if jobs name it, else 0."""
+    """Returns (slot, 0) for the lane's handler, and (slot, concurrency limit) for its concurrency key if it has one."""
     handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
     of_handler = (handler_slot(handler), 0)
     return [of_handler, (key_slot(concurrency_key), concurrency_limit)] if concurrency_key else [of_handler]
 
 
 def _rotated(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterator[tuple[bool, bytes]]:
-    """Yields each part once, from the last one served round, and whether it comes before that one by key."""
+    """Yields (has wrapped, part) for each part, starting after `last`. The pairs ascend, so they can be merged."""
     start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
     for at in range(start, len(parts)):
         yield False, parts[at]
@@ -342,6 +370,7 @@ def _rotated(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterato
 
 
 def _each_once(found: Iterator[tuple[bool, bytes]]) -> Iterator[bytes]:
+    """Yields the prefixes of merged `_rotated` streams, without the duplicates that several trees contribute."""
     before = None
     for one in found:
         if one != before:

@@ -1,7 +1,8 @@
-"""The limits that are set, and how much is leased under each: how many executions more each of them lets through.
+"""Concurrency limits, rate limits and tenants' weights, and the remaining capacity under each limit.
 
-Leased executions are counted in memory only, from the lease blocks, for every queue, tenant, handler and concurrency
-key. A rate limit is a bucket that fills by the replicated clock; its row stores the content.
+A *slot* is the number that identifies a queue, tenant, handler or concurrency key here: its scope in the high bits, and
+its interned id in the low 32. Leased executions are counted by slot in memory only; a restart recounts them from the
+stored leases. A rate limit is a token bucket that fills by the replicated clock, and its row stores the content.
 """
 
 from __future__ import annotations
@@ -16,18 +17,19 @@ from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
-# The units that one execution takes from a bucket. A rate in executions per 1,000 s is thus units per millisecond.
+# The units that one execution takes from a bucket. Rates are stored in executions per 1,000 s, which then equals units
+# per millisecond.
 EXECUTION = 1_000_000
 
 _QUEUE = limit_pb2.LIMIT_SCOPE_QUEUE << 32
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT << 32
 _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
-# The scope of concurrency keys, which have no limits of their own: jobs name the limit with the key.
+# The scope of concurrency keys. They have no limit rows: each job states the limit together with its key.
 _KEY = 15 << 32
 
 
 def queue_slot(queue: int) -> int:
-    """The number under which a queue's limit and its count of leased executions are kept."""
+    """Returns the slot under which a queue's limit and its count of leased executions are kept."""
     return _QUEUE | queue
 
 
@@ -52,38 +54,47 @@ def slot_of_row(key: bytes, row: limit_rows.LimitRow) -> int:
 
 
 def slots_of(profile: Profile) -> tuple[int, ...]:
-    """The slots that an execution counts for."""
+    """Returns the slots that a leased execution with this profile counts against."""
     slots = (_QUEUE | profile.queue, _TENANT | profile.tenant, _HANDLER | profile.handler)
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
 
 def content_at(row: limit_rows.LimitRow, now_ms: int) -> int:
-    """The content of a limit's bucket. Just after a rewind of the clock, `at_ms` may lie in the future."""
+    """Returns the content of a limit's bucket at `now_ms`. After a clock rewind, `row.at_ms` may be in the future."""
     return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))
 
 
 class Limits:
-    """Used on the core thread."""
+    """The table `limits` with a complete copy in memory, and the number of leased executions under each slot.
+
+    Only the core thread changes it: PutLimit changes the rows, and the start and end of each lease change the counts.
+
+    Invariant: `_leased` equals the totals over all stored leases, whether or not a slot has a limit. Tenants are the
+    exception until `_counts_tenants` is set.
+    """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
         self._table = writer.tables.limits
-        # By slot: key and row.
+        # By slot: the key and the decoded row of its limit.
         self._limits: dict[int, tuple[bytes, limit_rows.LimitRow]] = {}
+        # By slot: the number of LEASED and RUNNING executions. Holds no zeros.
         self._leased: dict[int, int] = {}
-        # The tenants and the handlers that have a limit or weight, as they stand in lanes.
+        # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
         self.tenants: set[bytes] = set()
         self.handlers: set[bytes] = set()
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
             self._keep(slot_of_row(key, row), key, row)
-        # A block may have a tenant for each execution, so tenants are counted only once one of them has a limit.
+        # Every execution of a lease may have a different tenant, which makes counting them costly. Tenants are
+        # therefore counted only once any tenant has a limit.
         self._counts_tenants = bool(self.tenants)
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
 
     def _blocks(self) -> Iterator[Mapping[int, int]]:
+        """Yields the executions of each stored lease, counted by profile id."""
         for _, value in self._writer.cursor(self._writer.tables.leases):
             yield rows.LeaseRow.unpack(value).profiles
 
@@ -115,11 +126,11 @@ class Limits:
         self._writer.delete(self._table, key)
 
     def leased(self, slot: int) -> int:
-        """Executions leased or running now. A tenant needs a limit for this."""
+        """Returns the number of LEASED and RUNNING executions. Tenants are counted only once any tenant has a limit."""
         return self._leased.get(slot, 0)
 
     def concurrencies(self) -> list[tuple[bytes, int, int]]:
-        """The key, the leased executions and the bound of each concurrency limit. Any thread."""
+        """Returns (key, leased executions, maximum) for each concurrency limit. Any thread may call it."""
         limits = self._limits.copy().items()
         return [(key, self.leased(slot), row.concurrency) for slot, (key, row) in limits if row.concurrency]
 
@@ -128,7 +139,7 @@ class Limits:
         return row.weight if row is not None else 1
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
-        """How many more may be leased now; None: any number."""
+        """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
         row = self.find(slot)
         if row is None or not (row.concurrency or row.rate):
             return None
@@ -140,19 +151,22 @@ class Limits:
         return max(0, min(capacities))
 
     def key_capacity(self, concurrency_key: int, concurrency_limit: int) -> int:
-        """Like `capacity`, for jobs that name this key with this limit."""
+        """Returns how many more executions a concurrency key admits, for jobs that state this limit."""
         return max(0, concurrency_limit - self._leased.get(_KEY | concurrency_key, 0))
 
     def refill_ms(self, slot: int, now_ms: int) -> int | None:
-        """When the next execution may be leased; None when that does not depend on time alone."""
+        """Returns the time at which a rate limit admits its next execution.
+
+        Returns None if the slot has no rate limit, or if its concurrency limit is exhausted too.
+        """
         row = self.find(slot)
         if row is None or not row.rate or (row.concurrency and row.concurrency <= self._leased.get(slot, 0)):
             return None
         missing = EXECUTION - content_at(row, now_ms)
         return now_ms + max(0, -(-missing // row.rate))
 
-    def began(self, profiles: Mapping[int, int], now_ms: int) -> None:
-        """Counts new leases, by profile."""
+    def acquire(self, profiles: Mapping[int, int], now_ms: int) -> None:
+        """Counts newly leased executions, given as counts by profile id, and charges them to the rate limits."""
         self._count(slots := self._by_slot(profiles), 1)
         rated = {slot for slot in slots if (row := self.find(slot)) is not None and row.rate} if self._limits else ()
         if not rated:
@@ -164,10 +178,10 @@ class Limits:
                     content = content_at(row, now_ms) - count * EXECUTION
                     self.put(slot, key, replace(row, content=content, at_ms=now_ms))
 
-    def ended(self, profiles: Mapping[int, int]) -> list[int]:
-        """Counts ended leases, by profile. Returns the slots of limits that have more room.
+    def release(self, profiles: Mapping[int, int]) -> list[int]:
+        """Counts the end of leases, given as counts by profile id. Returns the slots whose concurrency capacity grew.
 
-        A mere rate is not among them: every worker would ask it in vain.
+        A slot with only a rate limit is not returned: unthrottling it would make every worker ask for a lease in vain.
         """
         slots, limits = self._by_slot(profiles), self._limits
         self._count(slots, -1)
@@ -183,7 +197,7 @@ class Limits:
             slots |= sums(
                 [_KEY | profile.concurrency_key for profile in self._catalog.by_id(profiles)], profiles.values()
             )
-            # The key 0 stands for none.
+            # Concurrency key 0 means that the profile has no key.
             slots.pop(_KEY, None)
         return slots
 

@@ -1,7 +1,8 @@
-"""Keeps the mixed ranges of the ready queue (store/queues/ready_rows.py), and lists their executions by lane in memory.
+"""Stores ready executions of many lanes together, in *mixed ranges*, and indexes them by lane in memory.
 
-Tenants take turns, so a lease takes a little of very many lanes. With rows for each lane, it would change a row and
-dirty a page for nearly every execution. With mixed ranges it clears some bits.
+Tenants are served round-robin, so one lease takes a few executions from each of very many lanes. With separate rows for
+each lane, the lease would change a row and dirty a page for nearly every execution. A mixed range is a run of
+consecutive execution ids with one bit each, so the lease only clears bits. store/queues/ready_rows.py has the layout.
 """
 
 from array import array
@@ -18,17 +19,19 @@ from raftsched.store import keys
 from raftsched.store.queues import lane_keys, ready_rows
 from raftsched.store.writer import Writer
 
-# Bounds the memory (8 bytes each) and the time of a restart. Further executions get rows in their lanes.
+# The most executions in mixed ranges. This bounds the memory (8 bytes each) and the time of a restart. Further
+# executions are stored in their lanes' own ranges.
 MOST_MIXED = 4_000_000
-# A range that shrinks to these sizes drops the other lanes, or each execution that is held back could keep 100 kB.
+# When a range shrinks to one of these sizes, its list of lanes is compacted. Otherwise a single throttled execution
+# could keep a list of 100 kB alive.
 _FEW_LEFT, _FEWEST_LEFT = 128, 8
-# So many bits are quicker set in a text than in a long number.
+# From this many bits on, it is faster to set them in a string of digits than in a big integer.
 _MANY_BITS, _ONE = 32, ord("1")
 
 
 @dataclass(slots=True)
 class _Range:
-    """The row of a mixed range, decoded."""
+    """A decoded mixed range. Bit i of `bits` is set while the range's i-th execution is still ready."""
 
     key: bytes
     ready_ms: int
@@ -36,18 +39,25 @@ class _Range:
 
 
 class MixedLanes:
-    """Empty until `load`. It tells `queues` of the executions that it loads and removes."""
+    """The mixed ranges of the ready queue. It is empty until `load` is called.
+
+    `ReadyLanes` changes it on the core thread. `load` and removals update the statistics in `queues`; after `add`, the
+    caller does that.
+
+    Invariant: an execution is in `_ids` exactly if its bit is set, both in `_ranges` and in the stored row.
+    """
 
     def __init__(self, writer: Writer, queues: Queues) -> None:
         self._writer = writer
         self._table = writer.tables.mixed_runs
         self._queues = queues
-        # Ascending, and never empty.
+        # By lane: the ids of its executions in mixed ranges, ascending. No array is empty.
         self._ids: defaultdict[bytes, array[int]] = defaultdict(partial(array, "Q"))
-        # The first execution of each mixed range, by queue and priority. Ascending, and never empty.
+        # By priority prefix: the first execution id of each mixed range, ascending. No list is empty.
         self._firsts: dict[bytes, list[int]] = {}
-        # The ranges, in the same order.
+        # By priority prefix: the ranges, parallel to `_firsts`.
         self._ranges: dict[bytes, list[_Range]] = {}
+        # The number of executions in `_ids`.
         self._total = 0
 
     def __len__(self) -> int:
@@ -58,7 +68,7 @@ class MixedLanes:
         return self._total < MOST_MIXED
 
     def load(self) -> dict[bytes, int]:
-        """Returns the number of executions in each lane."""
+        """Reads the stored ranges, and returns the number of executions in each lane."""
         for priority, ready_ms, ready in ready_rows.mixed_ranges(self._writer.cursor(self._table)):
             self._append(ready, len(ready))
             self._queues.add_ready(lane_keys.lane_queue(priority), ready_ms, len(ready))
@@ -67,7 +77,7 @@ class MixedLanes:
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
-        """Adds the newest executions, all of one queue and priority."""
+        """Adds a range of new executions of one queue and priority. `lanes` has the lane of each id from `first` on."""
         key = lanes[0][: lane_keys.PRIORITY_PREFIX_BYTES] + keys.pack_id(first)
         bits = (1 << len(lanes)) - 1
         values = ready_rows.pack_mixed(ready_ms, bits), ready_rows.pack_lanes(lanes, bits)
@@ -90,16 +100,22 @@ class MixedLanes:
         return self._ids.get(lane, ())
 
     def ready_ms(self, priority: bytes, execution: int) -> int:
-        """The time at which an execution in a mixed range became ready."""
+        """Returns the time at which an execution in a mixed range became ready."""
         return self._ranges[priority][bisect_right(self._firsts[priority], execution) - 1].ready_ms
 
     def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """The oldest execution of each of a queue's lanes, with the lane. Looks at `most` lanes. Any thread."""
+        """Returns (oldest execution, lane) for a queue's lanes.
+
+        Examines `most` lanes of all queues. Any thread may call it.
+        """
         lanes = list(self._ids)[:most]
         return [(execution, lane) for lane in lanes if lane.startswith(queue) for execution in self.of(lane)[:1]]
 
     def oldest(self, amounts: Mapping[bytes, int]) -> list[int]:
-        """The oldest executions of each of these lanes. Raises ImpossibleState when a lane has too few."""
+        """Returns the ids of each lane's oldest `amounts[lane]` executions.
+
+        Raises ImpossibleState if a lane has too few.
+        """
         ids, found = self._ids, array("Q")
         for lane, amount in amounts.items():
             found += ids[lane][:amount]
@@ -108,7 +124,7 @@ class MixedLanes:
         return found.tolist()
 
     def take(self, priority: bytes, amounts: Mapping[bytes, int], taken: Sequence[int]) -> None:
-        """Removes the `oldest` of these lanes. `taken` has their ids in ascending order."""
+        """Removes the executions that `oldest(amounts)` returned. `taken` has their ids in ascending order."""
         by_lane = self._ids
         for lane, amount in amounts.items():
             ids = by_lane[lane]
@@ -118,7 +134,7 @@ class MixedLanes:
         self._clear(priority, taken)
 
     def remove(self, lane: bytes, execution: int) -> bool:
-        """Takes one execution out of the middle, and tells whether it was there."""
+        """Removes one execution from any position of its lane. Returns False if it is not in a mixed range."""
         ids = self.of(lane)
         at = bisect_left(ids, execution)
         if at == len(ids) or ids[at] != execution:
@@ -130,7 +146,7 @@ class MixedLanes:
         return True
 
     def _clear(self, priority: bytes, ids: Sequence[int]) -> None:
-        """Clears the bits of these ascending executions, from the newest mixed range back."""
+        """Clears the bits of these executions, given in ascending order, and deletes the ranges that become empty."""
         firsts, ranges, end = self._firsts.get(priority, []), self._ranges.get(priority, []), len(ids)
         by_second: defaultdict[int, int] = defaultdict(int)
         while end:
@@ -158,12 +174,13 @@ class MixedLanes:
             self._queues.remove_ready(lane_keys.lane_queue(priority), second * 1_000, count)
 
     def _compact_lanes(self, key: bytes, bits: int) -> None:
+        """Rewrites a range's list of lanes so that it covers only the executions in `bits`."""
         (value,) = self._writer.get_all(self._table, [key])
         self._writer.put(self._table, key, ready_rows.pack_lanes(ready_rows.unpack_lanes(value, bits), bits))
 
 
 def _bits_of(ids: Sequence[int], first: int) -> int:
-    """A bit for each of these ascending ids, with `first` in the lowest."""
+    """Returns a bitmap of these ascending ids, in which the lowest bit means the id `first`."""
     if ids[-1] - ids[0] + 1 == len(ids):
         return (1 << len(ids)) - 1 << ids[0] - first
     if len(ids) < _MANY_BITS:

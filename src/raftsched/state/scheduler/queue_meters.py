@@ -1,4 +1,7 @@
-"""Measures a queue: the age of its ready executions, and its rates. No replicated decision depends on these."""
+"""Measures a queue's throughput and the age of its ready executions, for queues.py.
+
+The figures appear in status output and metrics. No replicated decision depends on them.
+"""
 
 from enum import IntEnum
 from heapq import heappop, heappush
@@ -8,7 +11,7 @@ _STEP_MS = 5_000
 
 
 class Flow(IntEnum):
-    """The events of an execution that have a rate."""
+    """The kinds of execution events whose rates are measured."""
 
     READY = 0
     LEASED = 1
@@ -17,12 +20,16 @@ class Flow(IntEnum):
 
 
 class Rates:
-    """Counts events in steps of a few seconds. The core thread counts, and any thread reads."""
+    """Counts events over a sliding window, in steps of five seconds.
+
+    The core thread counts, and any thread may read.
+    """
 
     __slots__ = ("_steps",)
 
     def __init__(self) -> None:
-        # The start of each step, with a count for each flow.
+        # The start time of each recent step with its count for each flow, oldest first. A new step replaces the whole
+        # list, so that readers need no lock.
         self._steps: list[tuple[int, list[int]]] = []
 
     def count(self, flow: Flow, count: int, now_ms: int) -> None:
@@ -33,21 +40,24 @@ class Rates:
         self._steps[-1][1][flow] += count
 
     def per_s(self, now_ms: int, window_ms: int = RATE_WINDOW_MS) -> list[float]:
-        """The rate of each flow, over the window and the rest of its first step."""
+        """Returns the events per second of each flow. The window is extended back to the start of a step."""
         from_ms = now_ms - now_ms % _STEP_MS - window_ms
         recent = [counts for start_ms, counts in self._steps if from_ms <= start_ms <= now_ms]
         return [sum(counts[flow] for counts in recent) * 1000 / (now_ms - from_ms) for flow in Flow]
 
 
 class ReadyAges:
-    """Counts a queue's ready executions by the second in which they became ready."""
+    """A histogram of a queue's ready executions by the second in which they became ready. The core thread changes it.
+
+    Invariant: `count` is the sum of `_counts`, and the top of `_heap` is the smallest key of `_counts`.
+    """
 
     __slots__ = ("_counts", "_heap", "count")
 
     def __init__(self) -> None:
         self.count = 0
         self._counts: dict[int, int] = {}
-        # The keys of _counts. Entries other than the first may be outdated.
+        # A min-heap of the seconds in `_counts`. Items below the top may be stale.
         self._heap: list[int] = []
 
     @property
@@ -62,7 +72,7 @@ class ReadyAges:
         self.count += count
 
     def remove(self, ready_ms: int, count: int) -> None:
-        """Executions of an unknown time, such as the 0 of level 1, are taken to be the oldest."""
+        """Removes `count` executions. If none is counted at `ready_ms` (level 1 stores 0), the oldest are removed."""
         self.count -= count
         while count:
             second = ready_ms // 1000 if ready_ms // 1000 in self._counts else self._heap[0]

@@ -1,4 +1,8 @@
-"""The pauses and statistics of all queues. Commands keep them current, so a read touches neither store nor core."""
+"""Keeps the pause and the statistics of each queue in memory.
+
+Commands update them as they are applied, so the API can read them without a scan of the store and without waiting for
+the core thread.
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
@@ -19,7 +23,10 @@ _OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
 
 
 class EntryClock(Protocol):
-    """The clock and level of the entry that is being applied."""
+    """The clock, level and latest clock rewind as of the entry that is being applied.
+
+    The apply context provides them.
+    """
 
     now_ms: int
     level: int
@@ -27,7 +34,7 @@ class EntryClock(Protocol):
 
 
 class QueueStats(NamedTuple):
-    """One queue at one moment. `oldest_ready_age_ms` is right to a second, and 0 if nothing is ready."""
+    """A snapshot of one queue. `oldest_ready_age_ms` is accurate to a second, and 0 if nothing is ready."""
 
     name: str
     ready: int
@@ -38,14 +45,22 @@ class QueueStats(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """The ready and unfired work of a queue, and the time since which its oldest unfired job has waited."""
+    """How many of a queue's jobs are ready or are due but not fired yet, and since when the oldest unfired job has
+    waited.
+    """
 
     waiting: int
     since_ms: int
 
 
 class Queues:
-    """The core thread changes it, and any thread may read it. Other threads copy a dict before they walk through it."""
+    """The pauses and statistics of all queues, by queue name.
+
+    The core thread changes it, and any thread may read it. Other threads must copy a dict before iterating it.
+
+    Invariant: `_ages` and `ready_since_ms` have exactly the queues with ready executions, suspects included, and
+    `total_ready` is the sum of the counts in `_ages`.
+    """
 
     def __init__(
         self, writer: Writer, catalog: Catalog, worker_groups: WorkerGroups, limits: Limits, clock: EntryClock
@@ -55,21 +70,25 @@ class Queues:
         self._clock = clock
         self.worker_groups = worker_groups
         self.limits = limits
+        # A copy of the table `queue_pauses`. Nothing is leased from a paused queue.
         self.pauses = {
             key.decode(): QueuePauseRow.unpack(value) for key, value in writer.cursor(writer.tables.queue_pauses)
         }
-        # The time at which the oldest ready execution became ready, for each queue that has one.
+        # By queue: the time at which its oldest ready execution became ready, rounded down to a second.
         self.ready_since_ms: dict[str, int] = {}
         self.total_ready = 0
-        # Kept by queries/backlogs.py, on any thread: its latest count, and the times at which that may be used again.
+        # A cache that state/queries/backlogs.py writes, on any thread: the range of times for which its latest count is
+        # valid, and that count.
         self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
-        # The successes and failures of the entry that is being applied, by queue and Flow. Empty below level 3.
+        # The successes and failures in the entry that is being applied, by queue and Flow. They go into the queue
+        # history at the end of the entry. Empty below level 3.
         self.outcomes: dict[str, list[int]] = {}
         self._ages: dict[str, ReadyAges] = {}
+        # The queues that became non-empty since the last `take_filled`, as an ordered set.
         self._filled: dict[str, None] = {}
         self._rates: dict[str, Rates] = {}
-        # The interned numbers of queues that may have leases.
+        # The interned ids of the queues that may have leased executions, which `stats` needs to find their counts.
         self._numbers: dict[str, int] = {}
         for _, value in writer.cursor(writer.tables.leases):
             for number in rows.LeaseRow.unpack(value).profiles:
@@ -79,7 +98,10 @@ class Queues:
     # --- reading ---
 
     def exists(self, reader: Reader, name: str) -> bool:
-        """Whether a job, an execution, a limit, a pause or a worker names the queue. The default always exists."""
+        """Whether a job, an execution, a limit, a pause or a worker refers to the queue.
+
+        The default queue always exists.
+        """
         key = keys.interned(keys.QUEUE, name)
         if not name or len(key) > keys.MAX_KEY_BYTES:
             return False
@@ -87,7 +109,10 @@ class Queues:
         return is_named or reader.get(reader.tables.interned, key) is not None
 
     def stats(self, name: str, now_ms: int) -> QueueStats:
-        """Counts fired work only; callers are shown queries/backlogs.py. Pass the node's clock, which never rests."""
+        """Returns a queue's figures. They cover fired executions only; state/queries/backlogs.py adds the unfired jobs.
+
+        `now_ms` should come from the node's clock, because the replicated clock stands still while no entry is applied.
+        """
         ages, since_ms = self._ages.get(name), self.ready_since_ms.get(name, 0)
         if since_ms > self._clock.now_ms:
             since_ms = self._clock.rewind.to_ms
@@ -101,13 +126,13 @@ class Queues:
         )
 
     def rates(self, name: str, now_ms: int) -> list[float]:
-        """A queue's events a second, by Flow."""
+        """Returns a queue's events per second, indexed by Flow."""
         return self._rates.get(name, Rates()).per_s(now_ms)
 
     # --- changing ---
 
     def take_filled(self) -> Collection[str]:
-        """The queues that have gone from empty to ready since the last call. The lease pump is the only caller."""
+        """Returns the queues that became non-empty since the last call. The lease loop is the only caller."""
         filled, self._filled = self._filled, {}
         return filled
 
@@ -120,14 +145,16 @@ class Queues:
             self._writer.delete(self._writer.tables.queue_pauses, name.encode())
 
     def stamp(self) -> bytes:
-        """The time that a new ready range stores; empty at level 1."""
+        """Returns the packed time to store in a new range of ready executions. Level 1 stores none, and gets b""."""
         return keys.pack_id(self._clock.now_ms) if self._clock.level >= levels.LEVEL_2 else b""
 
     def became_ready(self, queue: int, count: int) -> None:
+        """Counts executions that become ready now, in the ages and in the rates."""
         self.add_ready(queue, self._clock.now_ms, count)
         self.count(Flow.READY, queue, count)
 
     def add_ready(self, queue: int, ready_ms: int, count: int) -> None:
+        """Counts executions that have been ready since `ready_ms`, without changing the rates."""
         name = self._catalog.queue_name(queue)
         ages = self._ages.get(name)
         if ages is None:
@@ -159,13 +186,13 @@ class Queues:
             self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
     def count_block(self, flow: Flow, profiles: Mapping[int, int]) -> None:
-        """Counts executions that are tallied by the ids of their profiles."""
+        """Counts events in the rates of their queues. `profiles` has the number of executions by profile id."""
         found = self._catalog.traits(profiles)
         for queue, count in sums([traits.queue for traits in found], found.values()).items():
             self.count(flow, queue, count)
 
     def forget(self, names: Iterable[str]) -> None:
-        """Forgets the statistics of queues whose names were removed. A pause stays."""
+        """Drops the statistics of queues whose names the sweep has removed. Their pauses stay."""
         for name in names:
             self._rates.pop(name, None)
             self._numbers.pop(name, None)

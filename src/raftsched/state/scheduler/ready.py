@@ -1,6 +1,8 @@
-"""The execution queue: PENDING executions as ranges (store/queues/ready_rows.py), in lanes of like executions.
+"""The ready queue: stores the PENDING executions by lane, and is the commands' entry point to the scheduler.
 
-A lease takes from the front of lanes; which lanes, and how much of each, is dealt out in state/scheduler/round_robin.py.
+Executions are stored as ranges of consecutive ids (store/queues/ready_rows.py). A range either belongs to one lane, or
+is a mixed range with executions of many lanes (mixed_lanes.py). A lease takes the oldest executions of each lane, and
+round_robin.py decides how many each lane gives.
 """
 
 from __future__ import annotations
@@ -33,14 +35,18 @@ from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 from raftsched.store.writer import Writer
 
-# New executions of one queue and priority make a mixed range if the lane changes so often among them.
+# Newly fired executions of one queue and priority form a mixed range if the lane changes at least this often from one
+# id to the next.
 MIXED_FROM = 16
-# Turns kept in memory; when there are more, all are forgotten and read anew.
+# The most round-robin cursors that are cached. When the cache is full, it is cleared.
 CACHED_CURSORS = 100_000
 
 
 class _CursorCache(dict[bytes, bytes]):
-    """The rows meta_keys.meta_cursor that were read or written, by prefix. A missing row is empty."""
+    """A write-through cache of the round-robin cursors in the table `meta`, by prefix.
+
+    A missing cursor reads as b"".
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
@@ -59,36 +65,47 @@ class _CursorCache(dict[bytes, bytes]):
 
 
 class ReadyLanes:
-    """`by_queue` counts ready executions; other threads copy it before they walk through it.
+    """One ready queue: its stored ranges, its index of lanes, and its round-robin cursors.
 
-    With a `suspicion` it is the queue of such suspects. They have had their turn, so no turns are kept for them.
+    The main ready queue has `suspicion` 0. Any other value makes it the ready queue of the suspects at that level of
+    suspicion (suspects.py). Suspects have been through the round-robin once already, so their queues keep no cursors.
+
+    Commands change it on the core thread. A lease calls `select`, and then `take`.
+
+    Invariant: a lane's count in `_lanes` equals its count in `_in_ranges` plus its executions in `_mixed`, and
+    `by_queue` sums these counts.
     """
 
     def __init__(self, writer: Writer, catalog: Catalog, queues: Queues, suspicion: int = 0) -> None:
         self._writer = writer
         self.suspicion = suspicion
         self._table = writer.tables.suspects if suspicion else writer.tables.ready
-        # The start of each key.
+        # The bytes before the lane in each key: the suspicion, or nothing in the main ready queue.
         self._head = bytes((suspicion,)) if suspicion else b""
         self._meta = writer.tables.meta
         self._catalog = catalog
         self._queue_stats = queues
         self._worker_groups = queues.worker_groups
+        # The index of all lanes. It is changed only through `_group_lanes`, which also updates the worker groups'
+        # views.
         self._lanes = Lanes()
         self._group_lanes = WorkerGroupLanes(self._lanes, catalog, queues.worker_groups)
+        # The cursors of worker groups that can run only a part of a queue. None in a ready queue of suspects.
         self._group_cursors = None if suspicion else WorkerGroupCursors(writer)
+        # The cursors that all other worker groups share.
         self._cursors = _CursorCache(writer)
+        # The number of ready executions by queue name, which may be 0. Other threads must copy it before iterating it.
         self.by_queue: dict[str, int] = {}
-        # By name.
+        # The prefix of each queue in `by_queue`, by name.
         self._queues: dict[str, bytes] = {}
         self._mixed = MixedLanes(writer, queues)
-        # The number of executions in each lane's own ranges; no zeros.
+        # By lane: the number of its executions that are not in mixed ranges. Holds no zeros.
         self._in_ranges: dict[bytes, int] = {}
         for queue, counts in _by_queue(self._load().items()).items():
             self._count(queue, counts, counts.values())
 
     def _load(self) -> dict[bytes, int]:
-        """Counts the executions of each stored lane, and notes their ages."""
+        """Reads the stored ranges, adds their ages to the statistics, and returns the number of executions by lane."""
         counts = {} if self.suspicion else self._mixed.load()
         undated_lane, fired_ms = b"", 0
         for key, value in self._writer.cursor(self._table):
@@ -97,7 +114,8 @@ class ReadyLanes:
             lane, count = key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value[RANGE_COUNT])
             ready_ms = int.from_bytes(value[RANGE_READY_MS])
             if not ready_ms and lane != undated_lane:
-                # Ranges of level 1 store no time. The firing of the lane's first execution stands in for it.
+                # Ranges of level 1 store no time, so the time at which the lane's first execution fired is used
+                # instead.
                 (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RANGE_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             self._queue_stats.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
@@ -106,7 +124,7 @@ class ReadyLanes:
         return counts
 
     def add_ranges(self, ranges: Sequence[tuple[bytes, int, int]]) -> None:
-        """(lane, first id, count) each."""
+        """Adds executions as single-lane ranges, each given as (lane, first id, count)."""
         stamp = self._queue_stats.stamp()
         self._writer.put_many(
             self._table,
@@ -119,7 +137,10 @@ class ReadyLanes:
             self._became_ready(queue, counts)
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
-        """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
+        """Adds the executions that one Fire created.
+
+        `lanes` has the lane of each id from `first` on. None is a suspect.
+        """
         if len(few := list(islice(_runs_by_lane(first, lanes), MIXED_FROM))) < MIXED_FROM:
             self.add_ranges(few)
             return
@@ -127,7 +148,7 @@ class ReadyLanes:
         ranges: list[tuple[bytes, int, int]] = []
         for priority, found in groupby(lanes, priority_of):
             alike = list(found)
-            # Level 1 has neither times nor mixed ranges.
+            # `ready_ms` is 0 at level 1, which has no mixed ranges.
             if ready_ms and self._mixed.has_capacity and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
                 self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))
@@ -142,13 +163,16 @@ class ReadyLanes:
         self._queue_stats.became_ready(lane_keys.lane_queue(queue), sum(counts.values()))
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
-        """Executions of any order in each lane."""
+        """Adds executions, given as ids by lane. The ids need not be sorted."""
         ranges = [(lane, first, count) for lane, ids in by_lane.items() for first, count in columns.ranges(sorted(ids))]
         if ranges:
             self.add_ranges(ranges)
 
     def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
-        """Up to `limit` executions of these handlers, taken from the queues in this order. Changes nothing."""
+        """Chooses up to `limit` executions that these handlers can run, from the queues in the given order.
+
+        Nothing is stored or removed until the result is passed to `take`.
+        """
         seen: dict[bytes, tuple[Lanes, ReadCursor]] = {}
         in_part: dict[bytes, HandlerSet] = {}
         for queue in map(keys.pack_small_id, queues):
@@ -166,7 +190,7 @@ class ReadyLanes:
         return FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
 
     def take(self, selection: Selection) -> None:
-        """Removes the selected executions, and stores the turns."""
+        """Removes the selected executions from the ready queue, and stores the advanced cursors."""
         if portions := [portion for front in selection.fronts for portion in front.portions]:
             self._remove_portions(portions)
         for priority, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
@@ -206,7 +230,9 @@ class ReadyLanes:
         return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
 
     def _drop_idle_group_cursors(self, lanes: Iterable[bytes]) -> None:
-        """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
+        """Removes the worker groups' cursors of the queues and tenant queues that became empty when these
+        lanes shrank.
+        """
         if not self._group_cursors:
             return
         for tenant_queue in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
@@ -216,7 +242,7 @@ class ReadyLanes:
                 self._group_cursors.forget(tenant_queue)
 
     def remove(self, lane: bytes, execution: int) -> None:
-        """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
+        """Removes one execution from any position of its lane. Raises ImpossibleState if it is not there."""
         if self._catalog.moves_lanes and self._contains(older := lane_keys.without_namespace(lane), execution):
             lane = older
         if not self._mixed.remove(lane, execution):
@@ -231,7 +257,11 @@ class ReadyLanes:
         return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
 
     def take_without_namespace(self, limit: int) -> dict[int, int]:
-        """Takes up to `limit` executions out of lanes that tell no namespace, each with the time it became ready."""
+        """Removes up to `limit` executions from lanes that predate the split of lanes by namespace.
+
+        Returns the time at which each became ready, by execution id. The caller moves them to new lanes with
+        `put_back`.
+        """
         amounts: dict[bytes, int] = {}
         older = (lane for lane in self._group_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
         for lane in nsmallest(limit, older):
@@ -247,7 +277,7 @@ class ReadyLanes:
         return ready_ms
 
     def put_back(self, lane: bytes, executions: Sequence[int], ready_ms: int) -> None:
-        """Adds ascending executions that have been ready since that time, and were counted as ready then."""
+        """Adds executions, in ascending order, with their original ready time. The rates do not count them again."""
         for first, count in columns.ranges(executions):
             self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
         add_count(self._in_ranges, lane, len(executions))
@@ -269,8 +299,8 @@ class ReadyLanes:
         self._queue_stats.remove_ready(lane_keys.lane_queue(lane), int.from_bytes(stamp), 1)
 
     def forget_queues(self, names: Iterable[str]) -> None:
-        """Forgets empty queues whose names were removed. A name that comes back has another number."""
-        # A new dict, since other threads may be walking through this one.
+        """Drops empty queues whose names the sweep has removed. If a name is used again, it gets a new id."""
+        # The dict is replaced rather than changed, since other threads may be iterating it.
         by_queue = dict(self.by_queue)
         for name in names:
             if name in self._queues:
@@ -283,26 +313,31 @@ class ReadyLanes:
         self._cursors.pop(prefix, None)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
-        """The limits at these slots may let something through that they held back."""
+        """Unthrottles, for every worker group, what the limits at these slots have blocked.
+
+        They may have capacity again.
+        """
         for lanes in self._group_lanes:
             lanes.unthrottle(slots)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
-        """Brings back, for every crew, the lanes that waited for a time that has come."""
+        """Unthrottles, for every worker group, the lanes whose rate limits have refilled by `now_ms`."""
         for lanes in self._group_lanes:
             lanes.unthrottle_refilled(now_ms)
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
-        """Executions of a queue and these handlers that are ready and that no pause or limit is known to hold back."""
+        """Returns how many ready executions of a queue these handlers can run, excluding throttled ones; 0 while it is
+        paused.
+        """
         number = self._unless_paused(queue)
         return self._group_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
-        """0 when something is leasable, else as `refill_ms`."""
+        """Returns 0 if something can be leased now, else the result of `refill_ms`."""
         return 0 if self.leasable(queue, handlers) else self.refill_ms(queue, handlers)
 
     def count(self, lane: bytes) -> int:
-        """Executions that are ready in a lane."""
+        """Returns the number of ready executions in a lane."""
         return self._lanes.counts.get(lane, 0)
 
     def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
@@ -315,22 +350,24 @@ class ReadyLanes:
         return self._mixed.heads(queue, most)
 
     def last_tenant(self, priority: bytes) -> bytes:
-        """The tenant that was served last at a priority of a queue; empty if none was."""
+        """Returns the 4-byte id of the tenant that was served last at a priority of a queue, or b"" if none was."""
         cursor = self._cursors[priority]
         return limit_rows.TENANT_CURSOR.unpack(cursor)[0] if cursor else b""
 
     @property
     def has_full_lane(self) -> bool:
-        """Whether there is a lane with very many, see lanes.FULL."""
+        """Whether any lane has at least `lanes.FULL` ready executions."""
         return self._lanes.has_full
 
     def is_shared(self, queue: str) -> bool:
-        """Whether a queue ever had jobs of more than one lane."""
+        """Whether a queue may have had jobs of more than one lane."""
         number = self._queues.get(queue)
         return number is not None and self._catalog.is_shared(keys.unpack_small_id(number))
 
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
-        """When a rate that holds executions of the queue back lets the next one through; None: none does."""
+        """Returns when the next rate limit that throttles a part of the queue refills; None if there is none, or during
+        a pause.
+        """
         number = self._unless_paused(queue)
         return self._group_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
 
@@ -338,7 +375,7 @@ class ReadyLanes:
         return None if queue in self._queue_stats.pauses else self._queues.get(queue)
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
-        """Changes the counts of ready executions in these lanes of a queue."""
+        """Adds each of `changes` to the count of the corresponding lane, and to the total of their queue."""
         self._group_lanes.change(queue, zip(lanes, changes, strict=True))
         name = self._catalog.queue_name(lane_keys.lane_queue(queue))
         self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)
@@ -346,7 +383,7 @@ class ReadyLanes:
 
 
 def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, int]]:
-    """Sums counts by lane, and groups the lanes by queue."""
+    """Sums (lane, count) pairs, and returns the sums by queue and lane."""
     queues: dict[bytes, dict[bytes, int]] = {}
     for lane, count in counts:
         lanes = queues.setdefault(lane[: lane_keys.QUEUE_BYTES], {})
@@ -355,7 +392,7 @@ def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, in
 
 
 def _runs_by_lane(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
-    """The lane, first id and length of each stretch of executions in one lane."""
+    """Yields (lane, first id, count) for each run of consecutive executions that are in the same lane."""
     for lane, alike in groupby(lanes):
         count = len(list(alike))
         yield lane, first, count

@@ -1,12 +1,14 @@
-"""How a lease is dealt out: among the priorities of a queue, the tenants of a priority and the lanes of a tenant.
+"""Allocates a lease among the priorities of a queue, the tenants of a priority and the lanes of a tenant.
 
-* One in every LOWER_PRIORITY_EVERY executions leased from a queue goes to a lower priority than the highest that has
-  something to lease; the lower ones take these in turn. All others go to the highest priorities there are. So with
-  n priorities that have something to lease, each gets at least one of any LOWER_PRIORITY_EVERY × (n - 1) executions.
-* Tenants of one priority take turns; a turn is as many executions as the tenant's weight.
-* The lanes of a tenant (handlers and concurrency keys) take turns of one execution; in a lane the oldest goes first.
+* Priorities: one in every LOWER_PRIORITY_EVERY executions that are leased from a queue goes to a priority below the
+  highest non-empty one. The lower priorities share these round-robin. All other executions go to the highest
+  priorities. With n non-empty priorities, each therefore gets at least one of any LOWER_PRIORITY_EVERY × (n - 1)
+  consecutive executions.
+* Tenants of one priority are served round-robin. A tenant's quantum is as many executions as its weight.
+* The lanes of a tenant (one for each handler and concurrency key) are served round-robin, with a quantum of one.
 
-Executions that a limit holds back count as absent. The deal is a function of the store, whichever lanes are parked.
+Executions whose limit is exhausted count as absent. The allocation is a function of the store alone: it does not depend
+on which lanes this node has throttled. The package's docstring has an example.
 """
 
 from __future__ import annotations
@@ -22,61 +24,76 @@ from raftsched.store import keys
 from raftsched.store.queues import lane_keys, limit_rows
 
 LOWER_PRIORITY_EVERY = 10
+# The part of a lane's key that a tenant queue's cursor stores.
 _AFTER_TENANT_QUEUE = slice(lane_keys.TENANT_QUEUE_BYTES, None)
 
-# The row meta_keys.meta_cursor of a prefix; empty if there is none.
+# Returns the stored cursor of a prefix, or b"" if it has none. store/queues/limit_rows.py has the layouts.
 ReadCursor = Callable[[bytes], bytes]
-# A limit's slot, and how many more executions it lets through as this lease begins.
+# A limit's slot, and its capacity at the start of this lease.
 Cap = tuple[int, int]
 
 
 class Allocation(NamedTuple):
-    """The executions that a lease gets of each lane, in the order of turns, and each queue's turn rows after it."""
+    """The number of executions to lease from each lane, in round-robin order, and the new cursors by queue
+    and prefix.
+    """
 
     amounts: dict[bytes, int]
     cursors: dict[bytes, dict[bytes, bytes]]
 
 
 class _RoundRobin:
-    """Deals executions among prefixes, which take turns of as many executions as their weight."""
+    """A weighted round-robin over prefixes: the tenants of a priority, or the lower priorities of a queue.
+
+    It lives for one lease. Invariant: if `used` is not 0, it refers to the member that is served next.
+    """
 
     def __init__(
         self, members: Iterator[bytes], take: Callable[[bytes, int], int], weights: Mapping[bytes, int], used: int = 0
     ) -> None:
-        """The first of `members` has the turn, and has had `used` executions of it. A missing weight is 1."""
+        """`members` come in serving order, and the first has already had `used` executions of its quantum.
+
+        `take(member, wanted)` allocates to a member, and returns how many it got. A missing weight counts as 1.
+        """
+        # The members that this lease has not reached yet. They are read lazily, since there may be very many.
         self._fresh = members
         self._take = take
         self._weights = weights
-        # The members that had a turn and may have more, the next in turn first.
+        # The members that were reached and may have more executions, in serving order.
         self._served: list[bytes] = []
+        # How much of its quantum the current member has had; 0 between two quanta.
         self.used = used
+        # The last member that got an execution. Together with `used`, it becomes the stored cursor.
         self.last = b""
 
     def allocate(self, wanted: int) -> int:
-        """How much the members took: less than wanted only when none has any more."""
+        """Allocates up to `wanted` executions and returns their number, which is lower only if all members ran out."""
         left = wanted
         while left:
-            in_serving_order = 1 if self.used and self._served else 0
-            members = [*self._served[:in_serving_order], *islice(self._fresh, left), *self._served[in_serving_order:]]
+            unfinished = 1 if self.used and self._served else 0
+            members = [*self._served[:unfinished], *islice(self._fresh, left), *self._served[unfinished:]]
             if not members:
                 break
             left = self._allocate_pass(members, left)
         return wanted - left
 
     def _allocate_pass(self, members: Sequence[bytes], left: int) -> int:
-        """Gives each as many turns as all can have, and returns the rest."""
+        """Gives every member the same number of quanta, as many as fit into `left`.
+
+        Returns the amount still unallocated.
+        """
         weights = list(map(self._weights.get, members, repeat(1))) if self._weights else [1] * len(members)
         rounds, take, used = left // sum(weights) or 1, self._take, self.used
         waiting = iter(members)
         served: list[bytes] = []
         for weight, member in zip(weights, waiting, strict=True):
-            cursor = rounds * weight - used
-            asked = cursor if cursor < left else left
+            quota = rounds * weight - used
+            asked = quota if quota < left else left
             if got := take(member, asked):
                 self.last, left = member, left - got
             used = (used + got) % weight if got == asked else 0
             if used:
-                # Nothing is left, and its turn goes on.
+                # The lease is full in the middle of this member's quantum, so the member stays first.
                 self._served, self.used = [member, *waiting, *served], used
                 return 0
             if got == asked:
@@ -88,7 +105,11 @@ class _RoundRobin:
 
 
 class _Tenant:
-    """The lanes of a tenant at one priority: those not asked yet, and those that may have more, next in turn first."""
+    """The round-robin over the lanes of one tenant queue, during one lease.
+
+    `fresh` yields the lanes that were not reached yet. `served` has those that were reached and may have more
+    executions, in serving order. `caps` has the tenant's limit, if any.
+    """
 
     __slots__ = ("caps", "fresh", "served")
 
@@ -98,34 +119,40 @@ class _Tenant:
 
 
 class Allocator:
-    """Puts one lease together. Changes nothing but the parking of lanes.
+    """Allocates one lease. Its only side effect is to throttle the prefixes that it finds blocked by a limit.
 
-    A lease may serve another tenant with each execution, so a tenant is an object only if its stored turn tells too
-    little: under a limit, or once it is asked for more than its next lane settles.
+    A lease may serve a different tenant with each execution, so a `_Tenant` object is created only when necessary: when
+    a limit applies to the tenant or its lanes, or when one lane cannot supply the request alone. Otherwise the stored
+    cursor suffices to pick the lane. Both paths must allocate identically.
+
+    Invariant: `_amounts` never exceeds a lane's count, and `_spent` never exceeds a limit's capacity.
     """
 
     def __init__(self, limits: Limits, now_ms: int) -> None:
         self._limits = limits
         self._now_ms = now_ms
+        # The result so far: the number of executions by lane, in the order in which the lanes were first served.
         self._amounts: dict[bytes, int] = {}
-        # The lanes and turns of the queue that is being dealt out.
+        # The lanes, the stored cursors and the changed cursors of the queue that is being allocated.
         self._lanes: Lanes
         self._read_cursor: ReadCursor
         self._cursors: dict[bytes, bytes] = {}
-        # By priority, by share and by lane.
+        # The round-robin of each priority, the state and the weight of each tenant queue, and the handler's limit of
+        # each lane.
         self._round_robins: dict[bytes, _RoundRobin] = {}
         self._tenants: dict[bytes, _Tenant] = {}
         self._weights: dict[bytes, int] = {}
         self._caps: dict[bytes, Sequence[Cap]] = {}
-        # The executions of this lease, by the slot of a cap or a concurrency key.
+        # By slot: how many executions this lease has charged to a tenant's, handler's or concurrency key's limit.
         self._spent: dict[int, int] = {}
-        # Prefixes that a limit holds back, with its slot. They are parked when nobody walks through the lanes.
+        # The prefixes that were found blocked, each with the slot of its limit. Throttling changes the trees, so it
+        # waits until the traversal of the queue has ended.
         self._blocked: list[tuple[bytes, int]] = []
-        # Slots of limits that hold back all lanes of theirs that were gathered.
+        # The slots of exhausted limits whose whole `LimitedTree` is to be throttled then.
         self._exhausted: set[int] = set()
 
     def select(self, queues: Mapping[bytes, tuple[Lanes, ReadCursor]], limit: int) -> Allocation:
-        """Deals a lease of `limit` executions from the queues, in their order."""
+        """Allocates up to `limit` executions from the queues, in the given order."""
         cursors: dict[bytes, dict[bytes, bytes]] = {}
         for queue, (lanes, read_cursor) in queues.items():
             if limit and lanes.open_count(queue):
@@ -133,12 +160,13 @@ class Allocator:
                 self._cursors = cursors[queue] = {}
                 limit -= self._allocate_queue(queue, limit)
                 self._apply_throttling()
-        # The rounds refer to this object, and a cycle would wait for the collector.
+        # The round-robins refer back to this object. Breaking the cycle frees them without the garbage collector.
         self._round_robins.clear()
         self._tenants.clear()
         return Allocation(self._amounts, cursors)
 
     def _allocate_queue(self, queue: bytes, limit: int) -> int:
+        """Allocates up to `limit` executions among a queue's priorities, and returns their number."""
         slot = queue_slot(keys.unpack_small_id(queue))
         capacity = self._limits.capacity(slot, self._now_ms)
         if capacity == 0:
@@ -155,7 +183,8 @@ class Allocator:
         lower = _RoundRobin(iter(in_serving_order), self._allocate_priority, {})
         taken = to_lower = lower.allocate((since_lower + limit) // LOWER_PRIORITY_EVERY)
         if to_lower:
-            # The row's place among the turns is part of the digest.
+            # The placeholder fixes this cursor's position in the dict. The order of writes is part of the state's
+            # digest.
             last, self._cursors[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
         for priority in priorities:
             taken += self._allocate_priority(priority, limit - taken)
@@ -164,7 +193,7 @@ class Allocator:
         return taken
 
     def _start_round_robin(self, priority: bytes) -> bool:
-        """Begins the round of a priority's tenants. False when limits hold all of them back."""
+        """Starts the round-robin over a priority's tenants. Returns False if limits block all of them."""
         cursor = self._read_cursor(priority)
         tenant, used = limit_rows.TENANT_CURSOR.unpack(cursor) if cursor else (b"", 0)
         tenant_queues = self._lanes.children_after(priority, tenant, self._has_capacity, inclusive=used > 0)
@@ -172,7 +201,7 @@ class Allocator:
             tenant_queues = filter(self._admit_tenant, tenant_queues)
         if (first := next(tenant_queues, None)) is None:
             return False
-        # A tenant in the middle of its turn that has nothing to lease has had it.
+        # A tenant forfeits the rest of its quantum if it has nothing to lease now.
         used = used if first == priority + tenant and used < self._weights.get(first, 1) else 0
         self._round_robins[priority] = _RoundRobin(
             chain((first,), tenant_queues), self._allocate_tenant, self._weights, used
@@ -186,7 +215,7 @@ class Allocator:
         return got
 
     def _allocate_tenant(self, tenant_queue: bytes, wanted: int) -> int:
-        """Its lanes take turns of one execution."""
+        """Allocates up to `wanted` executions among the lanes of a tenant queue, and returns their number."""
         lanes, amounts = self._lanes, self._amounts
         if (tenant := self._tenants.get(tenant_queue)) is None:
             own = lanes.open[tenant_queue]
@@ -228,7 +257,10 @@ class Allocator:
     # --- limits ---
 
     def _admit_tenant(self, tenant_queue: bytes) -> bool:
-        """Whether a tenant may have something. Notes its weight, and the limits that concern it."""
+        """Whether limits let a tenant queue have any execution.
+
+        Records its weight and its limits for the allocation.
+        """
         lanes, limits = self._lanes, self._limits
         caps: Sequence[Cap] = ()
         if limits.tenants and tenant_queue[lane_keys.LANE_TENANT] in limits.tenants:
@@ -252,9 +284,12 @@ class Allocator:
         return first is not None
 
     def _admit_lane(self, lane: bytes) -> bool:
-        """Notes the limit of a lane's handler, and tells whether that and the concurrency key let anything through."""
+        """Whether the limits of a lane's handler and concurrency key have capacity left.
+
+        Records the handler's limit.
+        """
         limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
-        # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
+        # This lease itself may have used up the limit. The lane is then skipped, but not throttled.
         has_capacity_left = True
         if limits.handlers and (capacity := limits.capacity(slot := handler_slot(handler), self._now_ms)) is not None:
             if capacity <= 0:
@@ -270,7 +305,7 @@ class Allocator:
         return has_capacity_left
 
     def _charge_key(self, lane: bytes, wanted: int) -> int:
-        """Spends as much of `wanted` as the lane's concurrency key lets through, and returns that."""
+        """Charges as much of `wanted` as the lane's concurrency key admits, and returns that amount."""
         _, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
         if not concurrency_key:
             return wanted
@@ -281,7 +316,7 @@ class Allocator:
         return wanted
 
     def _clamp(self, caps: Sequence[Cap], wanted: int) -> int:
-        """The part of `wanted` that these limits let through."""
+        """Returns as much of `wanted` as the remaining capacity of these limits admits."""
         for slot, capacity in caps:
             if (rest := capacity - self._spent.get(slot, 0)) < wanted:
                 wanted = max(0, rest)
@@ -292,7 +327,10 @@ class Allocator:
             self._spent[slot] = self._spent.get(slot, 0) + count
 
     def _has_capacity(self, slot: int, concurrency_limit: int) -> bool:
-        """Whether the limit at that slot lets this lease have one more; `concurrency_limit` if its jobs name it."""
+        """Whether the limit at `slot` admits one more execution in this lease.
+
+        `concurrency_limit` is 0 for a handler.
+        """
         capacity = self._limits.capacity(slot, self._now_ms)
         if concurrency_limit:
             capacity = max(0, concurrency_limit - self._limits.leased(slot))
@@ -301,7 +339,7 @@ class Allocator:
         return capacity is None or capacity > self._spent.get(slot, 0)
 
     def _apply_throttling(self) -> None:
-        # First, since parking may move lanes from one limit's to another's, and leave nothing behind.
+        # Whole trees come first: throttling a lane may move it out of a tree, and a tree that becomes empty is dropped.
         for slot in self._exhausted:
             self._lanes.throttle_tree(slot, self._limits.refill_ms(slot, self._now_ms))
         for prefix, slot in self._blocked:

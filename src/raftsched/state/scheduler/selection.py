@@ -1,4 +1,8 @@
-"""The executions that one lease takes: the front of each lane, as far as the lane was dealt (state/scheduler/round_robin.py)."""
+"""Finds the ids of the executions that a lease takes: the oldest of each lane.
+
+round_robin.py decides how many executions each lane gives. This module reads them from the front of each lane, merging
+the lane's single-lane ranges with its part of the mixed ranges (mixed_lanes.py).
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -16,14 +20,18 @@ from raftsched.state.scheduler.round_robin import Allocation
 from raftsched.store.queues import lane_keys
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 
-# The front of a stored range: the first execution, how many are taken, how many stay, the lane, the key and ready_ms.
+# The part taken from one stored range: (first id, number taken, number left, lane, row key, packed ready time).
 Portion = tuple[int, int, int, bytes, bytes, bytes]
 
 priority_of = itemgetter(slice(lane_keys.PRIORITY_PREFIX_BYTES))
 
 
 class Front(NamedTuple):
-    """The executions of one queue and priority: `portions` of the lanes' own ranges, and the rest from mixed ranges."""
+    """The selected executions of one queue and priority.
+
+    `amounts` has their number by lane. `portions` are those in single-lane ranges. The rest are in mixed ranges:
+    `mixed_amounts` has their number by lane, and `mixed_ids` their ids in ascending order.
+    """
 
     priority: bytes
     amounts: Mapping[bytes, int]
@@ -34,11 +42,11 @@ class Front(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FrontReader:
-    """Finds the oldest executions of lanes. The keys under `cursor` start with `head`."""
+    """Finds the oldest executions of lanes. `cursor` is an LMDB cursor on the ranges, whose keys begin with `head`."""
 
     cursor: "lmdb.Cursor[bytes]"
     head: bytes
-    # The number of executions in each lane's own ranges; no zeros.
+    # By lane: the number of its executions that are not in mixed ranges. Holds no zeros.
     in_ranges: Mapping[bytes, int]
     mixed: MixedLanes
 
@@ -62,7 +70,7 @@ class FrontReader:
         return Front(priority, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
 
     def _count_in_lane_ranges(self, lane: bytes, amount: int) -> int:
-        """The number of executions in the lane's own ranges, among its `amount` oldest."""
+        """Returns how many of the lane's oldest `amount` executions are in single-lane ranges."""
         mixed = self.mixed.of(lane)
         most = min(amount, self.in_ranges[lane])
         if not mixed:
@@ -72,7 +80,10 @@ class FrontReader:
         return sum(execution <= newest for execution in own)
 
     def _portions(self, amounts: Mapping[bytes, int]) -> list[Portion]:
-        """Raises ImpossibleState when a lane has too few."""
+        """Reads the given number of executions from each lane's ranges.
+
+        Raises ImpossibleState if a lane has too few.
+        """
         portions: list[Portion] = []
         cursor, number = self.cursor, int.from_bytes
         for lane, amount in amounts.items():
@@ -93,24 +104,31 @@ class FrontReader:
 
 
 class Selection:
-    """Valid until the ready queue changes. `cursors` holds the rows meta_keys.meta_cursor as they are once it is taken."""
+    """The executions that one lease would take. It is valid until the ready queue changes.
 
-    def __init__(self, reader: FrontReader, deal: Allocation, partial: dict[bytes, HandlerSet]) -> None:
+    `amounts` has their number by lane, in round-robin order, and `fronts` locates them. `cursors` has the cursors to
+    store when the selection is taken, by queue and prefix.
+    """
+
+    def __init__(self, reader: FrontReader, allocation: Allocation, partial: dict[bytes, HandlerSet]) -> None:
         self._reader = reader
-        self.amounts, self.cursors = deal
+        self.amounts, self.cursors = allocation
         self.fronts = reader.fronts(self.amounts)
-        # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
+        # The queues of which the worker can run only a part, each with the worker's handlers. The cursors of these
+        # queues belong to the worker's group.
         self.partial = partial
 
     def ids(self) -> list[int]:
-        """The executions in the order of the block: within a priority the oldest first."""
+        """Returns the execution ids in the order in which they are leased: by priority, and oldest first
+        within each.
+        """
         found: list[int] = []
         for front in self.fronts:
             found += sorted(_ids(front.portions) + front.mixed_ids) if front.portions else front.mixed_ids
         return found
 
-    def in_turn(self) -> list[int]:
-        """The same executions lane by lane, in the order of turns."""
+    def ids_by_lane(self) -> list[int]:
+        """Returns the same ids lane by lane, in round-robin order."""
         by_lane: dict[bytes, list[int]] = {lane: [] for lane in self.amounts}
         for front in self.fronts:
             for first, taken, _, lane, _, _ in front.portions:
@@ -120,7 +138,10 @@ class Selection:
         return [execution for ids in by_lane.values() for execution in sorted(ids)]
 
     def cut(self, amount: int) -> None:
-        """Keeps only the first `amount` executions in the order of turns. The stored turns stay near enough."""
+        """Keeps only the first `amount` executions in round-robin order.
+
+        The cursors are not corrected; they are close enough.
+        """
         kept = {}
         for lane, allocated in self.amounts.items():
             if amount <= 0:

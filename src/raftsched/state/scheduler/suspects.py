@@ -1,7 +1,8 @@
-"""Executions that may have killed their workers: where they wait, and which session may take them.
+"""Isolates suspects: executions that may have crashed their workers.
 
-model/suspicion.py has the rules. Each suspicion has a ready queue of its own, and a lease block holds executions of one
-suspicion only.
+Each crash raises the *suspicion* of the executions that the worker had leased (model/suspicion.py). The higher it is,
+the fewer suspects may share a worker; at the highest, ALONE, a suspect runs on an otherwise empty worker. Each
+suspicion has a separate ready queue, and one lease contains executions of one suspicion only.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,14 +17,22 @@ from raftsched.store.executions.table import Executions
 from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
-# The deciding attempt goes only to a worker that was heard so lately: a dead worker would prove nothing.
+# A suspect that must run alone goes only to a session that was renewed within this time. If the worker were already
+# dead, the suspect would be blamed wrongly.
 RENEWED_WITHIN_MS = 1_000
-# The only worker of its kind is not emptied for a suspect while it holds an older lease, which may never end.
+# The only worker of its group is not reserved for a suspect while it has a lease older than this, because that lease
+# may never end.
 LONG_RUN_MS = 60_000
 
 
 class Suspects:
-    """False while there is no suspect, which is all that the hot path asks."""
+    """The ready queues of suspects, and the number of suspects that each session has leased.
+
+    Commands change it on the core thread. The object is falsy while there is no suspect, and the hot path checks no
+    more.
+
+    Invariant: `_leased` equals the totals over the stored leases of suspects.
+    """
 
     def __init__(
         self,
@@ -38,9 +47,9 @@ class Suspects:
         self._queues = queues
         self._worker_groups = queues.worker_groups
         self._sessions = sessions
-        # By suspicion.
+        # The ready queues by suspicion. Each is created on demand, and `trim` drops it once it is empty.
         self._ready: dict[int, ReadyLanes] = {}
-        # How many suspects of each suspicion a session holds; no zeros.
+        # By session and suspicion: the number of leased suspects. Holds no zeros and no empty dicts.
         self._leased: dict[int, dict[int, int]] = {}
         for key, _ in writer.cursor(writer.tables.suspects):
             self.ready(key[lane_keys.SUSPECT_SUSPICION])
@@ -55,21 +64,21 @@ class Suspects:
         return bool(self._ready or self._leased)
 
     def trim(self) -> None:
-        """Drops the ready queues that are empty. Call between entries."""
+        """Drops the ready queues that are empty. Call it only between entries."""
         self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
 
     def ready(self, suspicion: int) -> ReadyLanes:
-        """The ready queue of one suspicion."""
+        """Returns the ready queue of one suspicion, which is created if necessary."""
         if suspicion not in self._ready:
             self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._queues, suspicion)
         return self._ready[suspicion]
 
     def all_ready(self) -> list[ReadyLanes]:
-        """The ready queues, by suspicion."""
+        """Returns the ready queues in order of suspicion."""
         return [self._ready[suspicion] for suspicion in sorted(self._ready)]
 
     def by_queue(self) -> dict[str, int]:
-        """How many are ready."""
+        """Returns the number of ready suspects by queue name."""
         counts: dict[str, int] = {}
         for ready in self._ready.values():
             for queue, count in ready.by_queue.items():
@@ -77,7 +86,10 @@ class Suspects:
         return counts
 
     def wanted_by(self, queue: str, handlers: HandlerSet) -> int:
-        """How many a crew may ask for, now or when a rate lets the next one through."""
+        """Returns how many suspects a worker group may ask for.
+
+        A ready queue that waits for a rate limit counts as one.
+        """
         return sum(
             ready.leasable(queue, handlers) or ready.refill_ms(queue, handlers) is not None
             for ready in self._ready.values()
@@ -96,7 +108,10 @@ class Suspects:
             ready.unthrottle_refilled(now_ms)
 
     def count_leased(self, session: int, suspicion: int, count: int) -> None:
-        """Changes the number of executions of that suspicion that a session holds."""
+        """Adds `count`, which may be negative, to a session's leased executions of that suspicion.
+
+        Ignores non-suspects.
+        """
         if not is_suspect(suspicion):
             return
         leased = self._leased.setdefault(session, {})
@@ -110,13 +125,14 @@ class Suspects:
         return session in self._leased
 
     def runs_alone(self, session: int) -> bool:
-        """Whether the session holds a suspect beside which nothing may run."""
+        """Whether the session has leased a suspect that must run alone."""
         return ALONE in self._leased.get(session, ())
 
     def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyLanes, int]]:
-        """The ready queues that an open session may lease from, in order, and how many executions of each.
+        """Yields each ready queue that an open session may lease from, with the most executions that it may take.
 
-        An empty worker is rare, so a suspect that needs one goes first. The least suspect follow: most are innocent.
+        An empty worker is rare, so a suspect that must run alone comes first. The others follow from the lowest
+        suspicion up, since most of those executions are innocent.
         """
         was_renewed_lately = now_ms - self._sessions[session].renewed_ms <= RENEWED_WITHIN_MS
         if ALONE in self._ready and was_renewed_lately and self._oldest_lease_ms(session) is None:
@@ -128,10 +144,10 @@ class Suspects:
                 yield self._ready[suspicion], capacity
 
     def is_reserved_for_suspect(self, session: int, now_ms: int) -> bool:
-        """Whether an open session should get no other work, so that a suspect can run alone there.
+        """Whether an open session should get no other work, so that it becomes empty and a suspect can run alone there.
 
-        A crew's newest session is chosen, which is most likely the restarted worker. This is advice for proposers: it
-        depends on what is parked.
+        The newest session of a worker group is chosen, since it is most likely the restarted worker. The result depends
+        on what this node has throttled, so only the lease loop may act on it; the state machine must not.
         """
         alone = self._ready.get(ALONE)
         if alone is None:

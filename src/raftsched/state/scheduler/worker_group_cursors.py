@@ -1,7 +1,8 @@
-"""The turns of crews that can run only a part of their queue.
+"""Stores the round-robin cursors of worker groups that can run only a part of their queue.
 
-Each has turns of its own. With shared turns, one crew would keep moving the turn past tenants and lanes that only
-another crew can serve. The rows are as meta_keys.meta_cursor's, and last only while executions wait for their turn.
+Each such group needs its own cursors. With shared cursors, one group would keep advancing them past tenants and lanes
+that only another group can serve. The values have the layout of ordinary cursors (store/queues/limit_rows.py).
+`ReadyLanes` removes them when their queue or tenant queue becomes empty.
 """
 
 from collections.abc import Iterable
@@ -12,12 +13,16 @@ from raftsched.store.writer import Writer
 
 
 class WorkerGroupCursors:
-    """The table crew_turns, all of it in memory too."""
+    """The table of the worker groups' cursors, with a complete copy in memory.
+
+    `ReadyLanes` changes it on the core thread. Invariant: memory and table hold the same cursors.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
         self._table = writer.tables.worker_group_cursors
-        # By queue, prefix and the digest of the crew's handlers.
+        # The cursors by queue, then by prefix (queue, priority or tenant queue), then by the digest of the group's
+        # handlers.
         self._cursors: dict[bytes, dict[bytes, dict[bytes, bytes]]] = {}
         for key, cursor in writer.cursor(self._table):
             self._at(key[:-DIGEST_BYTES])[key[-DIGEST_BYTES:]] = cursor
@@ -26,10 +31,11 @@ class WorkerGroupCursors:
         return bool(self._cursors)
 
     def get(self, handlers: HandlerSet, prefix: bytes) -> bytes:
+        """Returns a group's cursor at a prefix, or b"" if it has none."""
         return self._cursors.get(prefix[: lane_keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest, b"")
 
     def put(self, handlers: HandlerSet, prefix: bytes, cursor: bytes, serving: Iterable[HandlerSet]) -> None:
-        """Keeps a crew's turn. A new row replaces the rows of crews that are no longer `serving` the queue."""
+        """Stores a group's cursor. Its first cursor at a prefix evicts those of groups that are no longer `serving`."""
         by_digest = self._at(prefix)
         if handlers.digest not in by_digest:
             for digest in sorted(by_digest.keys() - {worker_group.digest for worker_group in serving}):
@@ -40,7 +46,7 @@ class WorkerGroupCursors:
             self._writer.put(self._table, prefix + handlers.digest, cursor)
 
     def forget(self, prefix: bytes) -> None:
-        """Removes all crews' turns at one prefix."""
+        """Removes the cursors of all groups at one prefix."""
         for digest in sorted(self._cursors.get(prefix[: lane_keys.QUEUE_BYTES], {}).pop(prefix, ())):
             self._writer.delete(self._table, prefix + digest)
 

@@ -1,8 +1,8 @@
-"""The lanes of a queue as one crew sees them: only the lanes of its handlers.
+"""Shows each worker group only the lanes that its handlers can run.
 
-A crew that can run everything that is ready uses the lanes of the whole queue. Any other crew gets a Lanes of its own,
-so that a lease never walks past a backlog that it cannot take. Such a view is only a cache: a replica that builds it
-later leases the same.
+A worker group that can run everything that is ready in a queue leases from the queue's complete set of lanes. Any other
+group gets a filtered copy, called a view, so that a lease never scans a backlog that it cannot take. A view is only a
+cache: a replica that builds it later grants the same leases.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -17,29 +17,40 @@ from raftsched.store.queues import lane_keys
 
 
 class _Queue:
-    """A queue in which something is ready."""
+    """The non-empty lanes of one queue by handler, and the worker groups' views of them."""
 
     __slots__ = ("lanes", "names", "views")
 
     def __init__(self) -> None:
-        # The handlers that have something ready: their names by key, and their lanes by name.
+        # The names of the handlers that have ready executions, by their 4-byte ids.
         self.names: dict[bytes, str] = {}
+        # The non-empty lanes, by the name of their handler. No set is empty.
         self.lanes: dict[str, set[bytes]] = {}
+        # By the worker group's handlers. A view is built when the group first needs it.
         self.views: dict[HandlerSet, Lanes] = {}
 
 
 class WorkerGroupLanes:
-    """Keeps `whole`, which has all lanes, and the crews' views in step."""
+    """Keeps the complete set of lanes, `whole`, and the worker groups' views consistent.
+
+    `ReadyLanes` changes it on the core thread. Invariant: each lane in a view has the same count there as in `whole`.
+    Throttling is not shared: each view finds out separately which lanes a limit blocks.
+    """
 
     def __init__(self, whole: Lanes, catalog: Catalog, worker_groups: WorkerGroups) -> None:
         self._whole = whole
         self._catalog = catalog
         self._worker_groups = worker_groups
+        # By queue prefix. Invariant: a queue is present exactly while it has a ready execution.
         self._queues: dict[bytes, _Queue] = {}
+        # The keys of `_queues` that have views, so that iteration skips all other queues.
         self._with_views: set[bytes] = set()
 
     def change(self, prefix: bytes, changes: Iterable[tuple[bytes, int]]) -> None:
-        """Adds ready executions to these lanes of a queue, or removes them from each."""
+        """Applies (lane, change of count) pairs to the queue `prefix` and to its views.
+
+        All changes have the same sign.
+        """
         queue = self._queues.get(prefix) or self._queues.setdefault(prefix, _Queue())
         if queue.views:
             changes = list(changes)
@@ -65,20 +76,26 @@ class WorkerGroupLanes:
             self._with_views.discard(prefix)
 
     def has_ready(self, prefix: bytes) -> bool:
-        """Whether anything is ready in a queue, parked or not."""
+        """Whether a queue has a ready execution, throttled or not."""
         return prefix in self._queues
 
     def all_lanes(self) -> Iterator[bytes]:
-        """The lanes in which something is ready, in no order."""
+        """Returns the non-empty lanes of all queues, in no particular order."""
         return (lane for queue in self._queues.values() for lanes in queue.lanes.values() for lane in lanes)
 
     def by_handler(self, prefix: bytes) -> Mapping[str, Collection[bytes]]:
-        """The lanes of a queue in which something is ready. Any thread, which must copy a set before it walks it."""
+        """Returns a queue's non-empty lanes by handler name.
+
+        Other threads may call it, but must copy a set to iterate it.
+        """
         queue = self._queues.get(prefix)
         return queue.lanes.copy() if queue is not None else {}
 
     def seen_by(self, prefix: bytes, handlers: HandlerSet) -> Lanes:
-        """The lanes from which workers with these handlers lease a queue's executions."""
+        """Returns the lanes from which workers with these handlers lease a queue's executions.
+
+        Builds a view if one is needed, and at the same time drops the views of groups that no longer serve the queue.
+        """
         queue = self._queues.get(prefix)
         if queue is None or (not handlers.namespace and handlers.has_all(queue.lanes)):
             return self._whole

@@ -1,4 +1,8 @@
-"""The handlers of open sessions. A crew is all sessions that serve one queue with one set of handlers."""
+"""Tracks which handlers each open session has, and groups the sessions by them.
+
+A worker group is the set of sessions that serve one queue with the same handlers. The scheduler leases a group only
+executions that it can run. A session that has not named its handlers counts as having all of them.
+"""
 
 from collections.abc import Collection, Mapping
 
@@ -13,48 +17,56 @@ _ANY = HandlersRow(ANY_HANDLER)
 
 
 class WorkerGroups:
-    """Used on the core thread; the methods that only read may be called from any."""
+    """The worker groups of all queues.
+
+    The commands that open, change and close sessions update it on the core thread. Other threads may call the methods
+    that only read, except `newest`.
+
+    Invariant: each open session is in `_members` once for each of its queues, under `handlers_of(session)`.
+    """
 
     def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
         self._writer = writer
         self._table = writer.tables.session_handlers
+        # The open sessions. The apply context owns this mapping.
         self._sessions = sessions
+        # A copy of the table `session_handlers`. A session without a row accepts any handler.
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
-        # The handlers of the sessions that are kept to a namespace.
+        # For each session that is restricted to one namespace: its handlers, with that restriction added.
         self._restricted: dict[int, HandlerSet] = {}
         for key, namespace in with_prefix(writer, writer.tables.meta, META_SESSION_NAMESPACE):
             self._restrict(keys.unpack_id(key.removeprefix(META_SESSION_NAMESPACE)), namespace.decode())
-        # Sessions by queue and handlers; nothing is empty.
+        # The sessions by queue and handlers. Invariant: no inner dict or set is empty.
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
-        # Answers of `newest` since a session last joined or left.
+        # Caches the results of `newest`. It is cleared whenever a session joins or leaves.
         self._newest: dict[tuple[str, HandlerSet], int] = {}
         for session in sessions:
             self.join(session)
 
     @property
     def queues(self) -> Collection[str]:
-        """The queues that some session serves."""
+        """The names of the queues that at least one session serves."""
         return self._members.keys()
 
     def serving(self, queue: str) -> tuple[HandlerSet, ...]:
-        """The handlers of each crew of a queue."""
+        """Returns the handlers of each worker group that serves a queue."""
         return tuple(self._members.get(queue, ()))
 
     def members(self, queue: str, handlers: HandlerSet) -> Collection[int]:
         return self._members.get(queue, {}).get(handlers, ())
 
     def newest(self, queue: str, handlers: HandlerSet) -> int:
-        """The session of a crew that was opened last. Core thread only."""
+        """Returns the most recently opened session of a worker group. Only the core thread may call it."""
         if (queue, handlers) not in self._newest:
             self._newest[queue, handlers] = max(self.members(queue, handlers))
         return self._newest[queue, handlers]
 
     def count(self, queue: str) -> int:
-        """The number of sessions that serve a queue."""
+        """Returns the number of sessions that serve a queue."""
         return sum(map(len, list(self._members.get(queue, {}).values())))
 
     def sessions_of(self, queue: str, handler: str = "", namespace: str = "") -> list[int]:
-        """The sessions that serve a queue, and have the handler and the namespace if these are given."""
+        """Returns the sessions that serve a queue. A non-empty `handler` or `namespace` filters them further."""
         found: list[int] = []
         for handlers in self.serving(queue):
             if (not handler or handler in handlers) and (not namespace or handlers.serves(namespace)):
@@ -68,7 +80,7 @@ class WorkerGroups:
         return self._restricted.get(session) or self.row_of(session).handlers
 
     def restrict_to_namespace(self, session: int, namespace: str) -> None:
-        """Keeps a session to a namespace, before it joins."""
+        """Restricts a session to the executions of one namespace. Call it before `join`."""
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
         self._restrict(session, namespace)
 
@@ -77,13 +89,16 @@ class WorkerGroups:
         self._restricted[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
 
     def join(self, session: int) -> None:
-        """Adds a session that has been opened."""
+        """Adds a newly opened session to the worker group of each of its queues."""
         self._newest.clear()
         for queue in self._sessions[session].queues:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
 
     def end(self, session: int) -> None:
-        """Removes a session that is about to end, and its rows."""
+        """Removes a session from its groups and deletes its rows here.
+
+        Call it while the session is still listed as open.
+        """
         self._leave(session)
         if self._restricted.pop(session, None) is not None:
             self._writer.delete(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session))
@@ -102,7 +117,7 @@ class WorkerGroups:
             self._writer.delete(self._table, keys.pack_id(session))
 
     def change(self, session: int, row: HandlersRow | None) -> None:
-        """Gives an open session other handlers; None: any."""
+        """Replaces the handlers of an open session. With None, the session accepts any handler."""
         self._leave(session)
         if row is not None:
             self._rows[session] = row

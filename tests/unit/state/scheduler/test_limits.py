@@ -1,4 +1,4 @@
-"""Limits of queues, tenants, handlers and concurrency keys: never passed, never a reason for others to wait."""
+"""Limits of queues, tenants, handlers and concurrency keys are never exceeded, and never delay other executions."""
 
 from collections import Counter
 from pathlib import Path
@@ -21,7 +21,7 @@ OF_QUEUE, OF_TENANT, OF_HANDLER = (
     limit_pb2.LIMIT_SCOPE_TENANT,
     limit_pb2.LIMIT_SCOPE_HANDLER,
 )
-# What `names` has of each, in the order of OF_QUEUE, OF_TENANT, OF_HANDLER.
+# The job settings that put a job under the limit of each scope, and the names of those limits.
 SETTINGS = {OF_QUEUE: {"queue": "q"}, OF_TENANT: {"tenant": "t"}, OF_HANDLER: {"handler": "work"}}
 NAMES = {OF_QUEUE: "q", OF_TENANT: "t", OF_HANDLER: "work"}
 
@@ -40,7 +40,7 @@ def delete(node: Node, scope: int, name: str) -> None:
 
 
 def counts(node: Node, leased: Leased) -> Counter[str]:
-    """How many of each tenant or handler, whichever says more."""
+    """Counts leased executions by tenant or by handler, whichever distinguishes them."""
     profiles = [node.machine.profile(number) for number in leased.profiles]
     return Counter(found.tenant or found.handler for found in profiles)
 
@@ -72,7 +72,7 @@ def test_every_way_that_a_lease_ends_frees_capacity(node: Node, scope: int) -> N
     session = node.open_session()
 
     def one() -> Leased:
-        """The next, alone; after it there is no room."""
+        """Leases the next execution, which then exhausts the limit."""
         leased = node.lease(session, 100, QUEUE, "q")
         assert len(leased.executions) == 1
         assert node.lease(session, 100, QUEUE, "q").executions == ()
@@ -366,11 +366,11 @@ def test_an_execution_waits_for_both_its_rate_and_its_concurrency_limit(node: No
     assert node.machine.refill_ms(QUEUE) == node.now_ms + 1_000
 
 
-# --- many ---
+# --- large backlogs ---
 
 
 def pile_up(node: Node, count: int, **settings: object) -> None:
-    """`count` executions that are ready, as one run of the queue without rows of their own."""
+    """Adds `count` ready executions as a single range of the ready queue, without rows for the executions."""
     node.create(1, **settings)
     node.fire()
     (execution,) = [keys.unpack_id(key[lane_keys.RANGE_FIRST]) for key, _ in node.table("ready")][-1:]

@@ -1,8 +1,8 @@
-"""Limits under commands in any order: none is ever passed, counts stay true, and replicas agree whatever they remember.
+"""Applies commands in random order: no limit is exceeded, the counts stay correct, and replicas agree.
 
-Beside the machine under test runs a second one that is restarted all the time: it never has anything parked, no turns
-in memory, and what is leased counted anew. Both must do the same, whether few lanes of a handler are parked one by one
-or many together.
+A second machine runs next to the one under test, and is restarted constantly. It therefore has nothing throttled, no
+cached cursors, and freshly recounted leases. Both must lease the same, whether a handler's lanes are throttled one by
+one or as a tree.
 """
 
 import tempfile
@@ -43,7 +43,8 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         self.cold = Node(Path(self.directory.name) / "cold", node_id=9)
         self.applied = 0
         self.blocks: list[Leased] = []
-        # By scope and name: concurrency, and rate in 1,000 s, burst and what was leased since (time, count).
+        # By scope and name: the concurrency limit; and the rate per 1,000 s, the burst, and the leases since, as (time,
+        # count).
         self.concurrency: dict[tuple[int, str], int] = {}
         self.rates: dict[tuple[int, str], tuple[int, int, list[tuple[int, int]]]] = {}
         self.session = self.node.open_session(*QUEUES, ttl_ms=3_600_000)
@@ -112,7 +113,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             held = self._held_under(scoped)
             assert not concurrency or held == before[scoped] or held <= concurrency
         if len(block.executions) < limit and not bytes_limit:
-            # It got all there was.
+            # The lease got everything that was available.
             assert self.node.lease(self.session, 100, *QUEUES).executions == ()
             assert not any(map(self.node.machine.leasable, QUEUES))
         if not block.executions:
@@ -162,7 +163,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
 
     @invariant()
     def no_limit_is_passed(self) -> None:
-        """Of concurrency keys; `lease` looks at the others, which may have been lowered meanwhile."""
+        """Checks concurrency keys only. The other limits may have been lowered since, so `lease` checks those."""
         self.node.check()
         by_key: dict[str, int] = {}
         for execution, profile in self._held():
@@ -174,7 +175,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
 
     @invariant()
     def no_rate_is_passed(self) -> None:
-        """In any time, no more than the burst and what the time brings."""
+        """In any period, at most the burst plus the refill of that period is leased."""
         for rate, burst, leased in self.rates.values():
             for first, (began_ms, _) in enumerate(leased):
                 total = 0

@@ -30,14 +30,14 @@ def ready_for(node: Node, age_ms: int, count: int = 1, **settings: object) -> No
 
 def test_a_paused_queue_fires_but_leases_nothing_until_it_is_resumed(node: Node) -> None:
     session = node.open_session(QUEUE, "other")
-    under_way = node.run(session)
+    in_flight = node.run(session)
     node.want(Done, PAUSE)
     ready_for(node, 0, 2)
     ready_for(node, 0, queue="other")
     restart(node)
     assert (stats(node).ready, stats(node).running, node.machine.leasable(QUEUE)) == (2, 1, 0)
     assert list(node.lease(session, 10, QUEUE, "other").jobs) == [4]
-    assert node.ack(under_way.token, under_way.executions) == []
+    assert node.ack(in_flight.token, in_flight.executions) == []
     node.want(Done, RESUME)
     assert list(node.lease(session).jobs) == [2, 3]
 

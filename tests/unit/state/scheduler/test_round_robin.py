@@ -1,4 +1,4 @@
-"""Priorities, tenants and their weights, handlers: who gets what of a queue, and how long anybody waits at most."""
+"""How a queue's executions are divided among priorities, weighted tenants and handlers, and the longest waits."""
 
 from collections import Counter
 from pathlib import Path
@@ -109,7 +109,7 @@ def test_no_priority_waits_for_more_than_the_stated_number_of_others(ready: dict
         session = node.open_session()
         left = dict(ready)
         waited = dict.fromkeys(ready, 0)
-        # The most lower priorities that there were while one waited.
+        # The largest number of lower priorities that existed while a priority waited.
         lower = dict.fromkeys(ready, 0)
         for limit in limits:
             others = len([priority for priority, count in left.items() if count]) - 1

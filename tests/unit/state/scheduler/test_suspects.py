@@ -1,4 +1,4 @@
-"""An execution that kills its worker becomes a dead letter alone."""
+"""An execution that crashes its worker becomes a dead letter, and no innocent execution does."""
 
 from collections import Counter
 from typing import Any
@@ -21,7 +21,10 @@ def fill(node: Node, session: int, slots: int) -> list[Leased]:
 
 
 def work_off(node: Node, culprits: set[int], workers: int, slots: int) -> tuple[Counter[int], int]:
-    """Runs all jobs; a worker that holds a culprit finishes nothing. The runs of each job, and the rounds it took."""
+    """Runs all jobs; a worker that leases a culprit finishes nothing.
+
+    Returns each job's runs, and the number of rounds.
+    """
     runs: Counter[int] = Counter()
     for rounds in range(500):
         while node.table("due"):
@@ -131,7 +134,7 @@ def test_a_suspect_can_be_released_and_cancelled_and_is_cleared_by_a_result(node
 
 
 def busy_workers_and_a_lone_suspect(node: Node, workers: int) -> list[Leased]:
-    """Workers that each run something while execution 1 waits to run alone, and more work is ready."""
+    """Sets up workers that are all busy, while execution 1 waits to run alone and more work is ready."""
     node.create()
     node.fire()
     crash_with_all(node, 3)

@@ -80,8 +80,8 @@ def test_a_lease_does_not_scan_the_lanes_of_other_handlers(node: Node, monkeypat
     node.create(1, handler="mine", tenant="last")
     node.fire()
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="mine", concurrency=5))
-    looked_at, admits = [], Allocator._admits_lane
-    monkeypatch.setattr(Allocator, "_admits_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
+    looked_at, admits = [], Allocator._admit_lane
+    monkeypatch.setattr(Allocator, "_admit_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
     assert len(node.lease(open_with(node, "mine")).executions) == len(looked_at) == 1
 
 
@@ -121,7 +121,7 @@ def test_an_execution_that_no_worker_can_run_follows_its_jobs_update(node: Node,
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_replica_that_keeps_restarting_leases_the_same(node: Node, tmp_path: Path, seed: int) -> None:
-    """Views, parking and counts of suspects are in memory only."""
+    """Worker groups' views, throttling and the counts of suspects exist only in memory, and must not affect leases."""
     rng = random.Random(seed)
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="a", concurrency=3))
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="x", rate=500, burst=2, weight=2))
