@@ -1,7 +1,13 @@
-"""Views that a machine keeps in memory. Each is derived from the store alone.
+"""In-memory views of the replicated state, for data that commands need too often to read it from the store.
 
-* The order of leasing, by priority, tenant and lane: `turns`, among the executions in `ready` and `lanes`.
-* Concurrency and rate limits: `limits`. The handlers that a worker is leased: `worker_groups`. Poison jobs: `suspects`.
-* The next ticks of schedules: `ticks`. The changes that the feed keeps: `feed`. A queue's figures: `queues`.
-* The grants and the access mode, which `api/access/` reads: `access`.
+Each view is rebuilt from the store when a node starts, and commands update it together with the store, on the core
+thread. The views for leasing are in `state/scheduler/`.
+
+* Interned settings, schedules and names: `catalog`. The marks of the sweep that removes unused ones: `sweep_marks`.
+* The coming ticks of cron schedules: `ticks`. The tick tables that are out of date: `tick_versions`.
+* The change feed: `feed`. The work queue of job dependencies: `dependency_queue`. Rejected commands: `refusals`.
+* Alert rules and open alerts: `alerts`. Grants and the access mode, which `api/access/` reads: `access`.
+
+`job_metrics` and `timings` are the exception: they are statistics of one node, which no decision reads.
+`ended_executions` and `job_history` hold no state; they are helpers that several rules share.
 """

@@ -1,4 +1,4 @@
-"""The grants and the access mode, for the checks that the API makes before each call."""
+"""An in-memory copy of the grants and the access mode, which the API checks before each call."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,7 +13,10 @@ from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN, Grant
 
 @dataclass(frozen=True, eq=False)
 class AccessState:
-    """Each change makes a new book, so any thread may read one."""
+    """An immutable snapshot of the grants. The core thread replaces it at each change, so any thread may read it.
+
+    `mode` is a value of raftsched.v1.AccessMode. `by_name` has each grant as it is stored, with the hash of its token.
+    """
 
     mode: int
     by_name: Mapping[str, PutGrant]
@@ -27,6 +30,7 @@ class AccessState:
 
     @cached_property
     def by_hash(self) -> Mapping[bytes, Grant]:
+        """The grants that have a token, by the SHA-256 hash of the token."""
         return {one.token_sha256: one.grant for one in self.by_name.values() if one.token_sha256}
 
     def find(self, kind: int, name: str) -> Grant | None:

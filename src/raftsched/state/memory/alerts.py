@@ -1,4 +1,7 @@
-"""The alert rules, channels and open alerts, indexed so that a job finds its own without a search."""
+"""An in-memory index of the alert rules, channels and open alerts.
+
+The rules are indexed by what they match, so a change to a job finds the rules that watch it without scanning them all.
+"""
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator
@@ -15,12 +18,16 @@ from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
 
 @dataclass(slots=True, eq=False)
 class Rule:
-    """A rule with its open alerts, by job. The summary alert has the job 0."""
+    """An alert rule with its open alerts, by job id. `key` is the rule's key in the table `alerts`.
+
+    A rule that may raise no more alerts raises one *summary alert* instead, which is kept under job id 0.
+    """
 
     key: bytes
     message: AlertRule
     open: dict[int, Alert] = field(default_factory=dict)
-    # See alert_rows.WINDOW.
+    # The rule's rate limit: the start of the current window, the alerts raised in it, and the last time that a window
+    # reached its maximum. They are stored as alert_rows.WINDOW.
     window_ms: int = 0
     raised: int = 0
     filled_ms: int = 0
@@ -31,16 +38,17 @@ class Rule:
 
     @property
     def anchor(self) -> Hashable:
-        """One thing that all its jobs have: an id, a name or a label. None if it watches jobs by none of these."""
+        """The job id, job name or one label that every matching job has; None if the rule filters by none of these."""
         message = self.message
         return message.job_id or message.job_name or min(message.labels.items(), default=None)
 
 
 class RuleGroup:
-    """The rules that share a kind, a namespace, a queue and a handler."""
+    """The rules with the same kind, namespace, queue and handler, indexed by their `anchor`."""
 
     def __init__(self) -> None:
         self.by_anchor: dict[Hashable, list[Rule]] = {}
+        # A cache, which each change of the group clears.
         self._least_threshold_ms: int | None = None
 
     def __iter__(self) -> Iterator[Rule]:
@@ -64,7 +72,9 @@ class RuleGroup:
 
 
 def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[Rule]:
-    """The groups' rules that watch a job. They are sorted, because a restart changes their order in memory."""
+    """Returns the rules of these groups that watch a job, sorted by key because their order in memory
+    differs by node.
+    """
     anchors: tuple[Hashable, ...] = (None, job)
     labels: dict[str, str] = {}
     if len(job_row) > rows.JOB.size:
@@ -82,21 +92,32 @@ def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[
 
 
 class AlertIndex:
-    """Mirrors the table `alerts`, which state/rules/alerts/ writes. Only the core thread uses it."""
+    """Mirrors the rules, channels and open alerts of the table `alerts`.
+
+    The code in state/rules/alerts/ writes the table, and updates this index with it, on the core thread.
+
+    Invariant: each alert in `open` is also either in `alarms`, or in both its rule's `open` and `by_job`.
+    """
 
     def __init__(self, writer: Writer) -> None:
+        # By the rule's key in the table.
         self.rules: dict[bytes, Rule] = {}
+        # The number of rules of each kind, so that kinds without rules cost nothing.
         self.rule_counts: Counter[int] = Counter()
+        # By (kind, namespace, queue, handler); an empty queue or handler matches any. No group is empty.
         self._groups: dict[tuple[int, str, str, str], RuleGroup] = {}
         self.channels = {
             (channel := AlertChannel.FromString(value)).name: channel
             for _, value in alert_rows.scan(writer, alert_rows.CHANNELS)
         }
+        # All open alerts, by id.
         self.open: dict[int, Alert] = {}
+        # The open cluster alarms, which belong to no rule, by their subject.
         self.alarms: dict[Subject, Alert] = {}
-        # The open alerts of each job by id, under the job's key. The summaries are under NO_JOB.
+        # The open alerts of rules, by job key and alert id. Summary alerts are under NO_JOB.
         self.by_job: dict[bytes, dict[int, Alert]] = {}
-        # These count changes since the state was loaded, for the node's own use.
+        # These count the changes to time-based rules and to the delivery queue since the state was loaded. They are not
+        # replicated; the node compares them to notice changes.
         self.timed_rules_version = self.delivery_queue_version = 0
         for key, value in alert_rows.scan(writer, alert_rows.RULES):
             rule = self.add_rule(AlertRule.FromString(value))
@@ -106,7 +127,7 @@ class AlertIndex:
             self.add(Alert.FromString(value))
 
     def groups(self, kinds: Iterable[int], source: Source) -> list[RuleGroup]:
-        """The groups whose rules may watch the jobs of a source."""
+        """Returns the groups of these kinds whose rules may watch jobs of this namespace, queue and handler."""
         return [
             group
             for kind in kinds
@@ -120,13 +141,15 @@ class AlertIndex:
         return self.rules.get(alert_rows.rule(alert.namespace, alert.rule))
 
     def is_full(self, rule: Rule, now_ms: int) -> bool:
-        """Whether the rule may raise no further alert of a single job now."""
+        """Whether the rule has reached a bound on open or recently raised alerts, and may raise none for a
+        single job.
+        """
         if len(rule.open) >= alerts.OPEN_PER_RULE or len(self.open) >= alerts.OPEN_IN_ALL:
             return True
         return rule.raised >= alerts.RAISED_PER_WINDOW and 0 <= now_ms - rule.window_ms < alerts.WINDOW_MS
 
     def is_muted(self, rule: Rule, now_ms: int) -> bool:
-        """Whether a further breach would change nothing, because the rule's summary alert stands for it."""
+        """Whether a further breach would change nothing, because the rule is full and its summary alert is open."""
         return 0 in rule.open and self.is_full(rule, now_ms)
 
     def add_rule(self, message: AlertRule) -> Rule:

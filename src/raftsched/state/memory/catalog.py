@@ -1,4 +1,9 @@
-"""The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
+"""Interns the settings, schedules and names that many jobs share, and caches them in decoded form.
+
+To *intern* a value is to store it once and refer to it by a 4-byte id. A *profile* is the interned set of a job's
+settings, such as its handler, queue, priority and retry policy. state/commands/sweep.py removes the interned rows that
+nothing refers to any more.
+"""
 
 import struct
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -25,27 +30,29 @@ from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2, worker_pb2
 
-# Decoded schedules and names kept in memory; when there are more, all are forgotten and read anew.
+# The most decoded schedules or names in each cache. A cache that grows beyond this is cleared.
 CACHE_ENTRIES = 50_000
-# The same for profiles, some 70 MB. An execution needs its profile at its firing, at its lease and at its end.
+# The same bound for profiles, about 70 MB. An execution's profile is needed when it fires, is leased and ends.
 CACHED_PROFILES = 120_000
-# The most profiles, and schedules, that there may ever be. Their ids have four bytes, as do the ids of the names that
-# come with a profile or a limit. The remaining ids are for names of limits, and for the last command.
+# The most profiles, and the most schedules, that can ever be created. Their ids have four bytes, as do the ids of the
+# names that a profile or a limit introduces. The remaining ids are reserved for the names of limits, and for the
+# command that crosses this bound.
 MOST_INTERNED = (1 << 32) - (1 << 24)
-# Overlap policies that have to know every unfinished execution of a job.
+# The overlap policies that need to know every unfinished execution of a job.
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
-# The fields of a profile that a worker is told.
+# The fields of a profile that are sent to workers, as a JobKind.
 _IN_KIND = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
 _kind_values = attrgetter(*_IN_KIND)
-# Equal sources are one object, so a block's are compared at a glance.
+# Equal sources share one object, which makes comparing those of a lease fast.
 _source = lru_cache(maxsize=1_024)(Source)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Traits:
-    """The settings that rules ask about for a whole block.
+    """The subset of a profile's settings that rules check for a whole batch of executions at once.
 
-    A catalog has one object for equal traits, so they hash by identity. Keep none beyond the command.
+    A batch may have thousands of profiles, but usually has few distinct traits. The catalog keeps one object for equal
+    traits, so they compare and hash by identity. Do not keep one beyond the current command: the cache may be cleared.
     """
 
     source: Source
@@ -65,43 +72,46 @@ _trait_values = attrgetter(*(field.name for field in fields(Traits)))
 
 @dataclass(slots=True)
 class Profile:
-    """An interned profile, decoded for the state machine. It never changes, but a frozen class is slow to build."""
+    """An interned profile, decoded for the state machine. Its names are interned ids.
+
+    Treat it as immutable. The class is not frozen only because frozen dataclasses are slow to construct.
+    """
 
     id: int
-    # Its row, from which `message` is decoded on demand.
+    # The stored row, from which `message` is decoded on demand.
     row: bytes
     namespace: int
     queue: int
     tenant: int
     handler: int
-    # 0: none.
+    # 0 if the jobs have no concurrency key.
     concurrency_key: int
-    # Prefix of its executions' ready ranges.
+    # The key of the lane (the subqueue of the ready queue) in which executions with this profile wait.
     lane: bytes
-    # The other fields follow from `_derive_settings`. The source has the names that the change feed records.
+    # `_derive_settings` computes this field and those after it. `source` has the names that the change feed records.
     source: Source
     jitter_ms: int
-    # How long before its tick an occurrence may be due at most; 0 unless the jitter lies around it.
+    # How long before its tick an occurrence can be due at most. It is 0 unless the jitter is centred on the tick.
     early_ms: int
     run_timeout_ms: int
     max_elapsed_ms: int
     pause_after_failures: int
-    # Whether its jobs wait for others.
+    # Whether the jobs have upstreams.
     depends: bool
     skips_overlap: bool
     fires_latest_only: bool
-    # A value of raftsched.v1.OverlapPolicy, and how many may wait, or be unfinished (0: any number).
+    # A value of raftsched.v1.OverlapPolicy, and the most occurrences that may be queued or unfinished (0: any number).
     overlap: int
     overlap_limit: int
-    # Whether its jobs' unfinished executions stand in `unfinished`.
+    # Whether the jobs' unfinished executions are listed in the table `unfinished`.
     tracks_unfinished: bool
-    # 0: none.
+    # 0 if the jobs have no start deadline.
     start_deadline_ms: int
-    # Whether no policy asks for a look at each job that fires.
+    # Whether Fire may take its fast path, because no policy requires a decision for each job.
     fires_in_batches: bool
-    # Equal for profiles whose jobs fire by the same rules.
+    # An opaque value that is equal for profiles whose jobs fire by the same rules.
     firing: str
-    # The serialized message without tenant and concurrency key.
+    # The serialized message without tenant and concurrency key, which many profiles have in common.
     common: bytes
     _message: command_pb2.Profile | None = None
 
@@ -116,26 +126,29 @@ class Profile:
         return self.concurrency_key != 0
 
     def jitter_of(self, job: int) -> int:
-        """How long after its tick each occurrence of this job is due; less than 0: before it."""
+        """Returns the job's fixed jitter offset from its ticks, in milliseconds.
+
+        A negative offset is before the tick.
+        """
         return job_jitter_ms(job, self.jitter_ms, self.early_ms) if self.jitter_ms else 0
 
     def due_ms(self, job: int, scheduled_for_ms: int) -> int:
-        """When this job's occurrence of that time is due."""
+        """Returns the due time of the job's occurrence: its scheduled time plus the job's jitter offset."""
         return max(0, scheduled_for_ms + self.jitter_of(job)) if self.jitter_ms else scheduled_for_ms
 
     def early_by(self, job: int) -> int:
-        """How long before its tick each occurrence of this job is due; 0 when it is due then or later."""
+        """Returns how many milliseconds before their ticks the job's occurrences are due; 0 if they are not early."""
         return max(0, -self.jitter_of(job)) if self.early_ms else 0
 
 
 @dataclass(slots=True)
 class Schedule:
-    """An interned schedule: cron when `every_ms` is 0."""
+    """An interned schedule. It is a cron schedule if `every_ms` is 0, and an interval otherwise."""
 
     id: int
     message: command_pb2.Schedule
     every_ms: int
-    # An interval has no tick at or after this time; 0: no end.
+    # An interval has no tick at or after this time. 0 means that it has no end.
     end_ms: int
 
 
@@ -145,7 +158,10 @@ def _firing(*settings: int) -> str:
 
 
 def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False) -> Profile:
-    """From a profiles row. Raises ImpossibleState when it cannot be read."""
+    """Decodes a row of the table `profiles`. Raises ImpossibleState if it cannot be read.
+
+    With `by_namespace`, the profile's lane is specific to its namespace.
+    """
     namespace, queue, tenant, handler, concurrency_key = rows.PROFILE.unpack_from(value)
     try:
         message = command_pb2.Profile.FromString(value[rows.PROFILE.size :])
@@ -160,7 +176,7 @@ def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False)
 
 @lru_cache(maxsize=2_048)
 def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
-    """The fields of a Profile from `source` on. Very many profiles differ only in tenant and concurrency key."""
+    """Returns the fields of a Profile from `source` on. Cached, since many profiles differ only in tenant and key."""
     message = command_pb2.Profile.FromString(serialized)
     overlap, limit = message.overlap, message.overlap_limit
     tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
@@ -188,48 +204,65 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
 
 
 def read_namespace(reader: Reader, name: tuple[int, int]) -> str:
-    """The namespace in a `lane_keys.namespace_name`; empty if the reader knows no such name."""
+    """Returns the namespace for a (kind, id) from `lane_keys.namespace_name`, or "" if that name is not stored."""
     text = reader.get(reader.tables.interned, keys.interned_text(*name)) or b""
     return text.decode().partition("\0")[0]
 
 
 class Catalog:
-    """Interns on the core thread; `cached_profile` may be called from any."""
+    """Interns profiles, schedules and names, and caches them.
+
+    Commands use it on the core thread. Other threads may call `cached_profile`, which is how they see profiles that are
+    applied but not yet committed.
+
+    Invariants:
+
+    * An id is never reused, and an interned profile or name never changes, so a cached value is never stale.
+    * A profile that was interned since the last commit stays in `_profiles`.
+    * While a sweep is in progress, every id that interning returns is marked, so the sweep keeps it.
+    """
 
     def __init__(self, writer: Writer, state: meta_rows.StateRow) -> None:
         self._writer = writer
         self._tables = writer.tables
+        # The machine's state row, which has the newest ids of profiles, schedules, namespaces, queues and tenants.
         self._state = state
         self.marks = SweepMarks(writer)
-        # The least retention age of any profile (0: none), and whether any profile limits the number of executions.
+        # The shortest retention age that any profile has set (0: none), and whether any profile limits the number of
+        # kept executions. Retention uses them to skip work.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
-        # Whether lanes tell namespaces apart, and whether older lanes may still hold executions.
+        # Whether each namespace has separate lanes, and whether executions from before that split are still being moved
+        # to the new lanes.
         value = writer.get(writer.tables.meta, meta_keys.META_LANES_BY_NAMESPACE)
         self.by_namespace, self.moves_lanes = value is not None, value == meta_keys.MOVING
+        # Caches `namespace_of`, by the (kind, id) of the interned name.
         self._lane_namespaces: dict[tuple[int, int], str] = {}
         self._forget_profiles()
-        # By the 4-byte keys that rows hold.
+        # The decoded schedules, by the 4-byte ids that rows hold.
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
-        # The rows meta_keys.meta_sole_lane that were read or written, by queue.
+        # Caches the rows `meta_keys.meta_sole_lane` by queue; None if a queue has no row.
         self._sole_lanes: dict[int, bytes | None] = {}
 
     def _forget_profiles(self) -> None:
-        # Both have the same ids.
+        # The decoded profiles and their traits, by profile id. Invariant: both have the same keys.
         self._profiles: dict[int, Profile] = {}
         self._traits: dict[int, Traits] = {}
-        # By Profile.common, queue and handler, and by their values.
+        # Two caches that make equal traits one object: by (Profile.common, queue, handler), and by the traits' values.
         self._traits_by_common: dict[tuple[bytes, int, int], Traits] = {}
         self._equal_traits: Callable[..., Traits] = cache(Traits)
-        # By Profile.common and tenant.
+        # Caches `kinds`, by (Profile.common, tenant).
         self._kinds: dict[tuple[bytes, int], bytes] = {}
-        # The latest tally with its traits, which several rules of one command ask for.
+        # The latest argument and result of `traits`. Several rules of one command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
 
     def trim(self) -> None:
-        """Bounds memory. Call when everything interned has been committed, so that other threads can find it."""
+        """Clears the caches that are too large.
+
+        Call it only after a commit, when other threads can find every row stored.
+        """
         if len(self._profiles) > CACHED_PROFILES:
             self._forget_profiles()
         if len(self._schedules) > CACHE_ENTRIES:
@@ -246,7 +279,7 @@ class Catalog:
         return int.from_bytes(key) in self._profiles or self._writer.get(self._tables.profiles, key) is not None
 
     def profile(self, key: bytes) -> Profile:
-        """By the 4 bytes of its id. Raises ImpossibleState when there is none."""
+        """Returns the profile with this 4-byte id. Raises ImpossibleState if there is none."""
         return self._profiles.get(number := int.from_bytes(key)) or self.by_id((number,))[0]
 
     def profiles(self, profile_keys: Collection[bytes]) -> list[Profile]:
@@ -270,7 +303,7 @@ class Catalog:
             self._traits[number] = traits
 
     def kinds(self, profile_ids: Collection[int]) -> dict[int, bytes]:
-        """For each profile, a serialized LeaseBatch that holds only its JobKind."""
+        """Returns, by profile id, a serialized LeaseBatch that contains only the profile's JobKind."""
         found = {}
         for profile in self.by_id(profile_ids):
             if (kind := self._kinds.get(alike := (profile.common, profile.tenant))) is None:
@@ -281,7 +314,10 @@ class Catalog:
         return found
 
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
-        """Turns counts by profile id into counts by traits. The tally must not change afterwards."""
+        """Converts counts by profile id into counts by traits.
+
+        The argument must not change afterwards, as it is cached.
+        """
         if profile_counts is not self._latest[0]:
             self._latest = profile_counts, sums(self.traits_of(profile_counts), profile_counts.values())
         return self._latest[1]
@@ -294,7 +330,7 @@ class Catalog:
             return list(map(self._traits.__getitem__, profile_ids))
 
     def schedule(self, key: bytes) -> Schedule:
-        """By the 4 bytes of its id. Raises ImpossibleState when there is none."""
+        """Returns the schedule with this 4-byte id. Raises ImpossibleState if there is none."""
         schedule = self.find_schedule(key)
         if schedule is None:
             raise ImpossibleState("a row refers to an unknown schedule")
@@ -327,21 +363,24 @@ class Catalog:
         return self._handler_names[handler]
 
     def namespace_of(self, lane: bytes) -> str:
-        """Empty for a lane that does not tell."""
+        """Returns the namespace of a lane, or "" for a lane from before lanes were split by namespace."""
         name = lane_keys.namespace_name(lane)
         if name not in self._lane_namespaces:
             self._lane_namespaces[name] = read_namespace(self._writer, name)
         return self._lane_namespaces[name]
 
     def split_lanes_by_namespace(self, *, moves_lanes: bool) -> None:
-        """Gives each namespace lanes of its own from now on."""
+        """Gives each namespace separate lanes from now on.
+
+        `moves_lanes` is True while old lanes may still have executions.
+        """
         self._writer.put(self._tables.meta, meta_keys.META_LANES_BY_NAMESPACE, meta_keys.MOVING if moves_lanes else b"")
         self.by_namespace, self.moves_lanes = True, moves_lanes
-        # Other threads look for profiles that are not committed yet, so none may be forgotten here.
+        # The cached profiles are reloaded, not dropped: other threads rely on the cache for uncommitted profiles.
         self._load([*self._profiles])
 
     def find_queue(self, name: str) -> int | None:
-        """The number of a queue that some job has used."""
+        """Returns the interned id of a queue, or None if its name is not interned."""
         key = keys.interned(keys.QUEUE, name)
         if len(key) > keys.MAX_KEY_BYTES:
             return None
@@ -349,7 +388,7 @@ class Catalog:
         return keys.unpack_small_id(value) if value is not None else None
 
     def check_capacity(self, profiles: Sequence[bytes], schedules: Sequence[bytes] = ()) -> None:
-        """Raises InvalidField when one of these, serialized, is new and none can be added any more."""
+        """Raises InvalidField if one of these serialized profiles or schedules is new, and the ids have run out."""
         for ids, field, given, count in (
             (self._tables.profile_ids, "profiles", profiles, self._state.profiles),
             (self._tables.schedule_ids, "schedules", schedules, self._state.schedules),
@@ -358,15 +397,15 @@ class Catalog:
                 continue
             for number, serialized in enumerate(given):
                 if self._writer.get(ids, keys.content(serialized)) is None:
-                    problem = f"is unlike that of any job so far, of which {count:,} were different: use names again"
+                    problem = f"is new, and the limit of {count:,} distinct ones is reached: use names again"
                     raise InvalidField(problem, field=f"{field}[{number}]")
 
     def intern_profile(self, serialized: bytes) -> Profile:
-        """`serialized` is valid."""
+        """Returns the profile for a serialized message, and interns it if it is new. The message must be valid."""
         return self.intern_profiles([serialized])[0]
 
     def intern_profiles(self, distinct: Sequence[bytes]) -> list[Profile]:
-        """Like `intern_profile`, for many profiles."""
+        """Like `intern_profile`, for many distinct messages."""
         contents = [*map(keys.content, distinct)]
         found = self._writer.get_each(self._tables.profile_ids, contents)
         intern, profile_keys = cache(self.intern), []
@@ -409,7 +448,7 @@ class Catalog:
         self._writer.put(self._tables.meta, meta_keys.META_RETENTION, row)
 
     def intern_schedule(self, serialized: bytes) -> tuple[Schedule, bool]:
-        """The schedule, and whether it is new. `serialized` is valid."""
+        """Returns the schedule for a valid serialized message, and whether this call has interned it."""
         content = keys.content(serialized)
         known = self._writer.get(self._tables.schedule_ids, content)
         if known is not None:
@@ -423,10 +462,11 @@ class Catalog:
         return self.schedule(key), True
 
     def is_shared(self, queue: int) -> bool:
-        """Whether a queue may have had jobs of more than one lane. Only the pace of firing depends on it."""
+        """Whether a queue may have had jobs of more than one lane. Only the pace of firing depends on the result."""
         lane = self._sole_lane(queue)
         if lane and lane_keys.QUEUE_BYTES + len(lane) < lane_keys.LANE_BYTES:
-            # Earlier levels noted neither handlers nor concurrency keys, so those of all queues count.
+            # Below level 3 the row recorded neither handler nor concurrency key. Assume several lanes if the whole
+            # cluster has had a second handler, or any concurrency key.
             handlers, concurrency_keys = (
                 int.from_bytes(self._writer.get(self._tables.meta, meta_keys.meta_interned(kind)) or b"")
                 for kind in (keys.HANDLER, keys.CONCURRENCY_KEY)
@@ -440,7 +480,10 @@ class Catalog:
         return self._sole_lanes[queue]
 
     def intern(self, kind: int, text: str) -> int:
-        """The number of a namespace, queue, tenant, handler or concurrency key, from 1; a new one if need be."""
+        """Returns the id of a namespace, queue, tenant, handler or concurrency key, and interns it if it is new.
+
+        Ids start at 1.
+        """
         key = keys.interned(kind, text)
         known = self._writer.get(self._tables.interned, key)
         if known is not None:
@@ -453,7 +496,10 @@ class Catalog:
         return number
 
     def keep_profile(self, key: bytes) -> None:
-        """Tells the sweep under way, if any, that the profile has a new user."""
+        """Marks a profile as in use for the sweep in progress, if there is one.
+
+        Call it when a row starts to refer to it.
+        """
         if self.marks.position is not None:
             self.marks.keep(sweep_rows.PROFILE, [keys.unpack_small_id(key)])
 

@@ -1,4 +1,10 @@
-"""The work list of graphs: the news that dependent jobs have yet to get, in order, in the store."""
+"""The dependency work queue: a stored FIFO of work that follows from job dependencies.
+
+A typical item notifies the downstream jobs that an upstream has ended. A command only appends items, because one job
+may have very many downstreams. At the end of each entry, the machine works off a bounded number of them
+(state/rules/dependencies/). An *instance* is a dependent job's run for one scheduled time.
+store/jobs/dependency_rows.py lists the kinds of items.
+"""
 
 from __future__ import annotations
 
@@ -9,20 +15,28 @@ from raftsched.store.jobs.declarations import queued_dependency_work
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
-# By job: the number of its items for each instance, and for whether they may begin that instance.
+# The number of queued NOTIFY items, by upstream job and by (scheduled time, whether the item may begin an instance).
 _Ends = dict[int, dict[tuple[int, bool], int]]
 
 
 class DependencyQueue:
-    """Derived from the store when it is loaded. While no job depends on another it costs nothing."""
+    """Appends to the dependency work queue, and removes from its head. It costs nothing while no job has an upstream.
+
+    Commands and the end of each entry change it, on the core thread. A row holds one item or a batch, and is keyed by a
+    sequence number.
+
+    Invariant: every field equals what a restart would derive from the store, or replicas would write different keys.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
         self._table = writer.tables.waits
-        # Whether there is anything about graphs in the store, beside the work list.
+        # Whether the store has any dependency, dependent job or workflow. Items of this queue do not count.
         self.has_edges = self._is_in_use()
+        # The sequence number of the next item. It is 1 exactly while the queue is empty.
         self._next = self._after_last()
-        # The list's ends, counted from the first question about them until the list is empty.
+        # An index of the queued NOTIFY items. It is built when it is first needed, and is None again once the queue is
+        # empty.
         self._ends: _Ends | None = None
 
     @property
@@ -30,15 +44,16 @@ class DependencyQueue:
         return self._next == 1
 
     def add(self, work: Work) -> None:
-        """Appends to the list."""
+        """Appends one item."""
         self._writer.put(self._table, keys.graph_work(self._next), work.pack())
         self._next += 1
         self._count([work], 1)
 
     def add_excluded(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
-        """Has a recurring job's downstream jobs look at these ticks, unless that work already waits.
+        """Queues the notification that a recurring job may be excluded from these ticks, unless it is already queued.
 
-        A mark stands for the waiting work. Without it, a job would be told once for each path from the root.
+        A flag row records that the item is queued. Without it, a job would be notified once for each path from the
+        root.
         """
         writer, flag = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
         has_downstreams = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
@@ -47,31 +62,34 @@ class DependencyQueue:
             self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
     def is_end_pending(self, job_key: bytes, instance: bytes) -> bool:
-        """Whether followers have yet to hear of an end of this instance."""
+        """Whether the job has ended for this instance, and its downstreams have not all been notified yet."""
         ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
         return (time_ms, True) in ends or (time_ms, False) in ends
 
     def pending_end_ticks(self, job_key: bytes) -> list[int]:
-        """The scheduled times of the job's untold ends that may begin an instance."""
+        """Returns the scheduled times of the job's queued notifications that may begin an instance downstream."""
         return [time_ms for time_ms, opens in self._ends_of(job_key) if opens]
 
     def is_skip_pending(self, job_key: bytes, time_ms: int) -> bool:
-        """Whether the work that `add_excluded` has added for this single tick still waits."""
+        """Whether the item that `add_excluded` queued for exactly this tick is still waiting."""
         return self._writer.get(self._table, keys.excluded_flag(job_key, time_ms, time_ms)) is not None
 
     def begin_excluded(self, work: Work) -> None:
-        """Removes the mark of work that `add_excluded` has added."""
+        """Clears the flag of an item from `add_excluded`. Call it when work on the item begins."""
         self._writer.delete(self._table, keys.excluded_flag(keys.pack_id(work.job), work.instance, work.opens_ms))
         self.refresh_has_edges()
 
     def add_batch(self, batch: Sequence[Work]) -> None:
-        """Adds one row. It takes a number for each item, which leaves room for `split`."""
+        """Appends several items as one row.
+
+        The row takes one sequence number for each item, so that `split` can use them.
+        """
         self._next += len(batch)
         self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in batch]))
         self._count(batch, 1)
 
     def split(self, key: bytes, left: Sequence[Work]) -> None:
-        """Replaces the first row, a batch, with a row for each item that is left."""
+        """Replaces the first row, a batch, with a separate row for each of the items that are `left`."""
         if not left:
             self.done(key)
             return
@@ -81,26 +99,29 @@ class DependencyQueue:
             self._writer.put(self._table, keys.graph_work(number), work.pack())
 
     def first(self) -> tuple[bytes, list[Work]]:
-        """The key and content of the oldest row. There must be one."""
+        """Returns the key and the items of the oldest row. The queue must not be empty."""
         cursor = self._writer.cursor(self._table)
         cursor.set_range(keys.graph_work(1))
         return cursor.key(), Work.unpack_all(cursor.value())
 
     def replace(self, key: bytes, work: Work) -> None:
-        """The first row, part of which is done."""
+        """Rewrites the first row with an item that records how far the work on it has come."""
         self._writer.put(self._table, key, work.pack_in_progress())
 
     def done(self, key: bytes) -> None:
-        """Removes the first row."""
+        """Removes the first row, whose key is `key`."""
         self._count(self._items(key), -1)
         self._writer.delete(self._table, key)
         cursor = self._writer.cursor(self._table)
         if not cursor.set_range(keys.graph_work(1)) or not cursor.key().startswith(keys.NO_JOB):
-            # The numbers start anew, so that they too follow from the store alone.
+            # The numbers restart at 1, which is what a restarted node would derive from an empty queue.
             self._next, self._ends = 1, None
 
     def refresh_has_edges(self) -> None:
-        """Call after rows of a graph were removed: memory must follow from the store alone."""
+        """Recomputes `has_edges`.
+
+        Call it after removing dependency rows, so that memory matches what a restart would find.
+        """
         self.has_edges = self._is_in_use()
 
     def _ends_of(self, job_key: bytes) -> Collection[tuple[int, bool]]:
@@ -121,7 +142,7 @@ class DependencyQueue:
                     del self._ends[work.job]
 
     def _items(self, key: bytes) -> Iterator[Work]:
-        """Reads the row only if its items are asked for."""
+        """Yields a row's items. As a generator it reads the row only if they are consumed."""
         yield from Work.unpack_all(self._writer.get_all(self._table, [key])[0])
 
     def _is_in_use(self) -> bool:

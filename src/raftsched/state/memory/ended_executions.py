@@ -1,4 +1,4 @@
-"""Executions that end together, as they were written: by their profiles, or one by one."""
+"""A batch of executions that have just ended, as it is passed to the rules that react to their end."""
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
@@ -9,29 +9,32 @@ from raftsched.store.executions.groups import Group, count_by_profile
 
 
 class EndedExecutions:
-    """Executions that ended together. Most followers need only `profiles`, so `items` is built on demand."""
+    """Executions that ended in one command.
+
+    Most rules need only their profiles, so each property is computed on demand.
+    """
 
     def __init__(self, groups: Sequence[Group], *, are_skipped: bool = False) -> None:
         self.groups = groups
-        # Their occurrences are recorded as skipped.
+        # Whether their occurrences are recorded as skipped.
         self.are_skipped = are_skipped
 
     @classmethod
     def one(cls, execution_key: bytes, execution_row: bytes, *, is_skipped: bool = False) -> "EndedExecutions":
-        """By its key and row."""
+        """Returns a batch that consists of one execution."""
         return cls([of_row(keys.unpack_id(execution_key), execution_row)], are_skipped=is_skipped)
 
     @cached_property
-    def count_by_profile(self) -> Mapping[int, int]:
-        """The number of executions by the id of their profile."""
+    def profile_counts(self) -> Mapping[int, int]:
+        """The number of executions by profile id."""
         return count_by_profile(self.groups)
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:
-        """The keys of the profiles that they have."""
+        """The 4-byte ids of the executions' profiles."""
         return frozenset(map(keys.pack_small_id, self.profile_counts))
 
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:
-        """Key and row of each."""
+        """The key and the row of each execution."""
         return [item for one in self.groups for item in one.items()]

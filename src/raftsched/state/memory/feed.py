@@ -1,4 +1,9 @@
-"""Gathers the changes of the entry that is being applied, and appends them to the change feed as one row."""
+"""Collects the changes that an entry makes, and appends them to the change feed as one row.
+
+The change feed is the bounded log of job, execution and alert events that clients can follow. A row consists of
+*sections*: each has one event type and one *source* (namespace, queue and handler). store/records/feed_rows.py has the
+layout.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,36 +20,37 @@ from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, S
 from raftsched.store.writer import Writer
 from raftsched.v1 import alert_pb2, event_pb2
 
-# The oldest rows go when the feed is larger. An execution of a hot bucket takes 10 bytes, one that runs alone 300.
+# The feed's size limit, beyond which the oldest rows are dropped. An execution takes about 10 bytes if it is part of a
+# large batch, and 300 if it runs alone.
 KEEP_BYTES = 32 << 20
-# The space that LMDB needs for a row beside its value.
+# LMDB's overhead for one row, in addition to its value.
 _ROW_OVERHEAD_BYTES = 24
 
 
 @dataclass(slots=True)
 class Change:
-    """A section that is still being gathered. It has either `job_keys` or `executions`."""
+    """A section that is still being collected. It has either `job_keys` or `executions`. `type` is an EventType."""
 
     type: int
     source: Source
     skip_reason: int = 0
     job_keys: list[bytes] = field(default_factory=list)
-    # Groups, each with the places of the executions that have this source.
+    # Groups of executions, each with the positions of those that have this source.
     executions: list[tuple[Group, Sequence[int]]] = field(default_factory=list)
-    # The jobs of these executions, in columns.
+    # The job ids of those executions, packed, with one item for each group.
     job_columns: list[bytes] = field(default_factory=list)
     alert: bytes = b""
 
     @property
     def jobs(self) -> bytes:
-        """A column of the jobs' ids."""
+        """The packed ids of the changed jobs, or of the changed executions' jobs."""
         return b"".join(self.job_keys or self.job_columns)
 
     def by_source(self) -> "list[Change]":
         return [self]
 
     def segments(self) -> Iterator[Segment]:
-        """The executions as the change has left them."""
+        """Yields the executions in the state that they had after this change."""
         for one, places in self.executions:
             if isinstance(one, Segment):
                 yield from (one.part(one.first + at, one.first + at + count) for at, count in columns.ranges(places))
@@ -68,7 +74,7 @@ class Change:
 
 @dataclass(slots=True)
 class MixedChange:
-    """The change of a group whose executions have several sources. `traits` has those of each execution."""
+    """The change of a group of executions that have several sources. `traits` has one item for each execution."""
 
     type: int
     group: Group
@@ -94,20 +100,25 @@ class MixedChange:
 
 
 class Feed:
-    """`changes` holds those of the present entry, in the order they were made."""
+    """Records the events of the entry that is being applied. Commands call it on the core thread.
+
+    Invariants: `changes` is empty between entries, and `_head` equals the stored FeedHead.
+    """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
+        # The feed's size, and the index after which it is complete.
         self._head = FeedHead.read(writer)
+        # The current entry's changes, in the order in which they were made.
         self.changes: list[Change | MixedChange] = []
 
     def begin(self, kept_after: int) -> None:
-        """Starts recording. Changes up to the index `kept_after` count as no longer kept."""
+        """Starts an empty feed. The changes up to the log index `kept_after` count as already dropped."""
         self._save(FeedHead(kept_after, 0))
 
     def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
-        """Records that executions have entered their present states, or else an event of the given type."""
+        """Records an event for each execution: `event_type` if it is given, else the change into its current state."""
         found: dict[Source, dict[int, list[Group]]] = {}
         common = (
             {traits.source for traits in self._catalog.traits(groups.count_by_profile(changed))}
@@ -153,7 +164,10 @@ class Feed:
         self.changes.append(Change(event_type, source, job_keys=job_keys, alert=alert.SerializeToString()))
 
     def _change(self, event_type: int, source: Source, skip_reason: int = 0) -> Change:
-        """The last change if it is of this kind, or else a new one. Joining an earlier one would reorder events."""
+        """Returns the last change if it matches, or else appends a new one.
+
+        Extending an earlier one would reorder events.
+        """
         last = self.changes[-1] if self.changes else None
         kind = event_type, source, skip_reason
         if not isinstance(last, Change) or (last.type, last.source, last.skip_reason) != kind:
@@ -162,7 +176,7 @@ class Feed:
         return last
 
     def append(self, index: int, now_ms: int) -> None:
-        """Writes the entry's changes, and removes the oldest rows to make room."""
+        """Writes the entry's changes as one row, and drops the oldest rows if the feed exceeds its size limit."""
         table = self._writer.tables.feed
         row = feed_rows.pack_row(now_ms, [change.section() for change in self.changes])
         self.changes.clear()

@@ -1,4 +1,4 @@
-"""Reads a job's executions from the newest back, for the conditions of alert rules."""
+"""Reads a job's executions, newest first, for the code that evaluates alert rules."""
 
 from collections.abc import Iterator
 
@@ -10,7 +10,7 @@ from raftsched.v1 import execution_pb2
 
 
 def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Iterator[tuple[int, rows.ExecutionRow]]:
-    """The ids and rows of up to `limit` executions, from `newest` back."""
+    """Yields the ids and rows of up to `limit` executions from `newest` back, skipping those that retention removed."""
     executions = ExecutionReader(reads)
     number = newest
     for _ in range(limit):
@@ -26,12 +26,16 @@ def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Itera
 
 
 def is_fresh_success(execution: rows.ExecutionRow) -> bool:
-    """Whether the job has got over its earlier dead letters. The success of a replay says nothing about the others."""
+    """Whether this success shows that the job has recovered from its dead letters. A successful replay does not."""
     return execution.status == ExecutionState.SUCCEEDED and execution.cause != execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
 def due_ms(catalog: Catalog, execution: rows.ExecutionRow) -> int:
-    """The time from which an execution could have run. Backfills, replays and dependents count from their creation."""
+    """Returns the time from which an execution could have run.
+
+    That is the due time for a scheduled execution, and the time of firing for any other, such as a backfill or a
+    replay.
+    """
     if execution.cause > execution_pb2.EXECUTION_CAUSE_SCHEDULE:
         return execution.fired_ms
     return catalog.profile(keys.pack_small_id(execution.profile)).due_ms(execution.job, execution.scheduled_for_ms)

@@ -1,11 +1,17 @@
-"""The counters and histograms of jobs that a node's metrics show. No decision reads them, and a restart resets them."""
+"""The counters and histograms about jobs that a node exports as metrics.
+
+They belong to one node and are not replicated. No decision reads them, and a restart resets them.
+"""
 
 from raftsched.model.meters import Meter
 from raftsched.state.memory.timings import Timings
 
 
 class JobMetrics:
-    """The bounds keep a scrape below 1,000 series. rules/records/tallies.py does the counting."""
+    """The state machine's rules count on the core thread, and a scrape reads from another thread.
+
+    Each meter's `most` bounds its number of label sets, which keeps a scrape below 1,000 series.
+    """
 
     def __init__(self) -> None:
         # By namespace, outcome and reason.
@@ -18,5 +24,5 @@ class JobMetrics:
         # By namespace.
         self.leases_lost = Meter(most=8, names=1)
         self.stale_results = Meter(most=8, names=1)
-        # For the history of queues.
+        # The measurements that go into the history of queues.
         self.timings = Timings()

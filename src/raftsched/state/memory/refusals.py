@@ -1,8 +1,8 @@
-"""Commands that were refused, so that a second copy of one is not carried out after its caller was told no.
+"""Remembers rejected commands, so that a duplicate is not carried out after its caller has received the error.
 
-A proposer repeats its command when the answer is late, so a later entry may hold the same command. A second success is
-harmless: commands are made for that. But a command that a name, a state, a policy or a missing calendar refused the
-first time may succeed the second.
+A node proposes a command again when its result is late, so a later entry may contain the same command. Applying a
+successful command twice is harmless, because commands are idempotent. But a command that was rejected, for example
+because a name was taken or a calendar was missing, might succeed the second time.
 """
 
 from raftsched.state.results import CancelNeedsWorker, Rejected, Result
@@ -10,14 +10,17 @@ from raftsched.store import keys
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
-# Longer than any copy can be on its way: a caller proposes for some seconds, a node may be frozen in between.
+# Longer than any duplicate can be in flight: a node retries for some seconds, and may be frozen in between.
 REMEMBERED_MS = 600_000
-# The old refusals dropped with each new one: more than one, so that their number falls.
+# How many expired records are dropped for each new one. It is more than one, so that their number shrinks.
 FORGOTTEN_AT_ONCE = 2
 
 
 class Refusals:
-    """The commands that were refused in the last ten minutes, by (origin, request)."""
+    """The commands that were rejected in at least the last ten minutes, by (origin node, request number).
+
+    The machine changes it on the core thread. Invariant: `_known` mirrors the META_REFUSED rows of the table `meta`.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
@@ -27,7 +30,7 @@ class Refusals:
         return command in self._known
 
     def remember(self, now_ms: int, origin: int, request: int) -> None:
-        """The command that node `origin` numbered so has been refused."""
+        """Records that command number `request` of node `origin` was rejected, and drops a few expired records."""
         table = self._writer.tables.meta
         self._writer.put(table, meta_keys.meta_refused(now_ms, origin, request), b"")
         self._known.add((origin, request))
@@ -38,7 +41,7 @@ class Refusals:
                 self._known.discard(meta_keys.refused_request(row))
 
     def _oldest(self, limit: int) -> list[bytes]:
-        """Up to so many keys of the store, oldest first."""
+        """Returns the keys of up to `limit` stored records, oldest first."""
         found: list[bytes] = []
         cursor = self._writer.cursor(self._writer.tables.meta)
         if cursor.set_range(meta_keys.META_REFUSED):
@@ -50,5 +53,5 @@ class Refusals:
 
 
 def is_refusal(result: Result) -> bool:
-    """Whether its caller is told that the command was not carried out."""
+    """Whether this result informs the caller that the command was not carried out."""
     return isinstance(result, Rejected | CancelNeedsWorker)

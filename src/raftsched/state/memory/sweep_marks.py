@@ -1,4 +1,7 @@
-"""The marks of a sweep: the profiles, schedules and names that it must keep. See state/commands/sweep.py."""
+"""The marks of the mark-and-sweep collection that removes unused profiles, schedules and names.
+
+state/commands/sweep.py runs the sweep in bounded steps. An id is marked once it is found in use.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -9,17 +12,24 @@ from raftsched.store.writer import Writer
 
 
 class SweepMarks:
-    """A copy in memory of the sweep's rows, so that other commands pay nothing between sweeps. Core thread only."""
+    """The sweep's position and marks, copied into memory so that commands pay nothing while no sweep is in progress.
+
+    Only the core thread uses it. Sweep moves the position, and both Sweep and interning add marks.
+
+    Invariant: every field mirrors its rows in the table `meta`, because each method writes both.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
         self._meta = writer.tables.meta
         value = writer.get(self._meta, META_SWEEP)
-        # None between sweeps.
+        # How far the sweep in progress has come; None between sweeps.
         self.position = SweepRow.unpack(value) if value is not None else None
+        # True while no reference to an interned row has been dropped since the last sweep began.
         self.is_swept = writer.get(self._meta, META_SWEPT) is not None
-        # By kind and group of ids.
+        # Bitmaps of the marked ids, by (kind, id // IDS_PER_ROW).
         self._bits: dict[tuple[int, int], int] = {}
+        # The number of marked ids, by kind.
         self._counts: Counter[int] = Counter()
         cursor = writer.cursor(self._meta)
         if cursor.set_range(META_MARKS):
@@ -42,7 +52,7 @@ class SweepMarks:
         return bool(self._bits.get((kind, group), 0) >> bit & 1)
 
     def keep(self, kind: int, numbers: Iterable[int]) -> None:
-        """Has the sweep under way, if any, keep these ids. 0 stands for none."""
+        """Marks these ids as in use, if a sweep is in progress. The id 0 means "none", and is ignored."""
         if self.position is None:
             return
         changed = set()
@@ -57,7 +67,7 @@ class SweepMarks:
             self._writer.put(self._meta, sweep_rows.marks_key(kind, group), value)
 
     def note_reference_dropped(self) -> None:
-        """Asks for another sweep. Call when a row that names a profile, a schedule or a name goes, or names another."""
+        """Requests another sweep. Call it when a row stops referring to a profile, a schedule or a name."""
         if self.is_swept:
             self.is_swept = False
             self._writer.delete(self._meta, META_SWEPT)
@@ -74,7 +84,7 @@ class SweepMarks:
             self._writer.put(self._meta, META_SWEEP, position.pack())
 
     def clear_some(self, limit: int) -> None:
-        """Removes up to `limit` rows of marks, after a sweep."""
+        """Deletes up to `limit` rows of marks, to clean up after a sweep."""
         cursor = self._writer.cursor(self._meta)
         for _ in range(min(limit, len(self._bits))):
             cursor.set_range(META_MARKS)

@@ -1,7 +1,8 @@
-"""The versions that each tick table was evaluated with, and the tables that are out of date.
+"""Tracks the versions with which each tick table was computed, and finds the tables that are out of date.
 
-Another release of the tz database outdates a table, and so does a changed calendar. The tables in use are known in
-memory, so that a leader need not search for the outdated ones.
+A tick table is the replicated list of a cron schedule's coming ticks. A new release of the tz database makes it
+outdated, and so does a change to one of its calendars. The tables in use are indexed in memory, so the leader finds the
+outdated ones without a scan.
 """
 
 from __future__ import annotations
@@ -16,18 +17,27 @@ from raftsched.store.writer import Writer
 
 
 class TickTableVersions:
-    """The rules of all tables; the order in which they became known has no influence on any command."""
+    """The tz database release and calendar version of each tick table that a job uses.
+
+    Commands change it on the core thread. The order within its dicts may differ between replicas, so only the leader's
+    proposals may depend on that order, and no command may.
+
+    Invariant: a schedule is in `_database` exactly while a job uses it, and is then in `_by_database` under that
+    release.
+    """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._tables = writer.tables
         self._catalog = catalog
-        # The schedules in use, by the tz database of their table and by the calendars that they name. A dict stands for
-        # a set where only a few members are asked for at a time: the first are found without sorting all.
+        # The schedules in use, by the tz database release of their table ("" if no time zone matters). The inner dicts
+        # are ordered sets, from which the first few are taken at a time.
         self._by_database: dict[str, dict[int, None]] = {}
+        # The tz database release of each schedule in use.
         self._database: dict[int, str] = {}
+        # By calendar key: the schedules in use that refer to the calendar. No set is empty.
         self._users: dict[bytes, set[int]] = {}
-        # The schedules whose calendars are newer than their table.
+        # The schedules in use whose calendars have changed since their table was computed, as an ordered set.
         self._behind_calendars: dict[int, None] = {}
 
     def of(self, schedule: int) -> meta_rows.TickTableRow:
@@ -35,12 +45,12 @@ class TickTableVersions:
         return meta_rows.TickTableRow.unpack(value) if value is not None else meta_rows.TickTableRow()
 
     def write(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
-        """Stores the versions of a schedule in use."""
+        """Stores the versions with which the table of a schedule in use was computed."""
         self._writer.put(self._tables.meta, meta_keys.meta_tick_table(schedule.id), row.pack())
         self._note(schedule, row)
 
     def used(self, schedule: Schedule) -> None:
-        """The schedule is in use from now on, with the table that it has."""
+        """Starts tracking a schedule that a job now uses, with the versions of its existing table."""
         for key in calendar_keys(schedule):
             self._users.setdefault(key, set()).add(schedule.id)
         self._note(schedule, self.of(schedule.id))
@@ -62,11 +72,11 @@ class TickTableVersions:
         return key in self._users
 
     def calendar_changed(self, key: bytes) -> None:
-        """The tables of all schedules that use it are out of date."""
+        """Flags the tables of all schedules that use this calendar as out of date."""
         self._behind_calendars |= dict.fromkeys(sorted(self._users.get(key, ())))
 
     def outdated(self, database: str, limit: int) -> list[int]:
-        """Up to `limit` schedules whose table was not evaluated with this release, or with older calendars."""
+        """Returns up to `limit` schedules whose table has older calendars, or a tz release other than `database`."""
         found = list(islice(self._behind_calendars, limit))
         for other, schedules in self._by_database.items():
             if other not in (database, ""):
@@ -75,12 +85,12 @@ class TickTableVersions:
         return found
 
     def outdated_count(self, database: str) -> int:
-        """An upper bound on the number of outdated tables."""
+        """Returns an upper bound on the number of outdated tables."""
         others = (len(found) for other, found in self._by_database.items() if other not in (database, ""))
         return len(self._behind_calendars) + sum(others)
 
     def calendars_version(self, schedule: Schedule) -> int:
-        """The version of the schedule's newest calendar."""
+        """Returns the highest version among the schedule's calendars."""
         return newest(self._writer.get(self._tables.calendars, key) for key in calendar_keys(schedule))
 
     def _note(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
@@ -101,10 +111,10 @@ class TickTableVersions:
 
 
 def calendar_keys(schedule: Schedule) -> list[bytes]:
-    """The keys of the calendars that a schedule names."""
+    """Returns the keys of the calendars that a schedule refers to."""
     return [keys.calendar(use.namespace, use.calendar) for use in schedule.message.calendars]
 
 
 def newest(calendars: Iterable[bytes | None]) -> int:
-    """The highest version of these rows; 0 when there is none."""
+    """Returns the highest version among these calendar rows, or 0 if there is none."""
     return max((rows.CALENDAR.unpack_from(value)[0] for value in calendars if value is not None), default=0)

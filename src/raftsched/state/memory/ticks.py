@@ -1,6 +1,10 @@
-"""Tick tables: the coming ticks of each cron schedule, evaluated by proposers and replicated.
+"""Tick tables: the replicated lists of each cron schedule's coming ticks.
 
-Memory holds only the schedules that need more ticks, and when; everything else is in the store.
+The state machine never evaluates a cron expression, because nodes may have different tz databases. The leader computes
+the ticks ahead of time and replicates them (dispatch/tick_loop.py), and firing looks them up here. Each stored tick has
+an ascending *number*, so the difference of two numbers counts the ticks between them, even if those are not stored.
+
+The ticks are in the store. Memory holds only the time at which each table will need extending.
 """
 
 from __future__ import annotations
@@ -23,33 +27,39 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
-# A table is extended when it ends sooner than this from now, or has a single tick left.
+# A table needs extending when its last tick is less than this far away, or when only one tick is left.
 EXTEND_BEFORE_MS = 10 * 60 * 1000
-# To read so many ticks is as much work as to write a row.
+# Reading this many ticks costs as much as writing one row.
 TICKS_PER_ROW = 32
 
 
 @dataclass(frozen=True, slots=True)
 class ScheduleNeed:
-    """A cron schedule whose table has little future left: the ticks after `last_tick_ms` are wanted."""
+    """A cron schedule whose table is running out or is outdated. `last_tick_ms` is the table's last tick, or 0."""
 
     schedule_id: int
     schedule: command_pb2.Schedule
     last_tick_ms: int
     rules: meta_rows.TickTableRow
-    # How long before their ticks jobs may be due.
+    # How long before their ticks the schedule's jobs can be due, because of jitter.
     early_ms: int
 
 
 class TickTables:
-    """The tick tables of all schedules, with the number of jobs that use each."""
+    """The tick tables of all schedules, and the number of jobs that use each schedule.
+
+    Commands change it on the core thread, and the leader's tick loop reads `needs` there.
+
+    Invariant: each pair in `_need_ms` is also in the heap `_needs`.
+    """
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._tables = writer.tables
         self._catalog = catalog
-        # schedule -> when it needs more ticks; the heap holds these and outdated entries.
+        # By cron schedule in use: the time from which its table needs extending. A table that is final has no entry.
         self._need_ms: dict[int, int] = {}
+        # A min-heap of (time, schedule). An item that disagrees with `_need_ms` is stale.
         self._needs: list[tuple[int, int]] = []
         self.rules = TickTableVersions(writer, catalog)
         cursor = writer.cursor(self._tables.schedules)
@@ -59,7 +69,7 @@ class TickTables:
                 self._plan_extension(catalog.schedule(key))
 
     def needs(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
-        """Up to `limit` schedules that need more ticks now, the most urgent first."""
+        """Returns up to `limit` schedules that need more ticks by `now_ms`, the most urgent first."""
         urgent: list[tuple[int, int]] = []
         while self._needs and self._needs[0][0] <= now_ms and len(urgent) != limit:
             need_ms, number = heapq.heappop(self._needs)
@@ -70,12 +80,15 @@ class TickTables:
         return [self.need(number) for _, number in urgent]
 
     def need(self, number: int) -> ScheduleNeed:
-        """A schedule, with the versions that its ticks were evaluated with, and their end."""
+        """Returns what the leader must know in order to extend or replace the table of schedule `number`."""
         schedule = self._catalog.schedule(keys.pack_small_id(number))
         return ScheduleNeed(number, schedule.message, self.last(number), self.rules.of(number), self.early_ms(number))
 
     def use(self, schedule: Schedule, jobs: int) -> int:
-        """Counts jobs that use the schedule, or with a negative number no longer do; how many did before."""
+        """Adds `jobs`, which may be negative, to the number of jobs that use a schedule.
+
+        Returns the previous number.
+        """
         key = keys.pack_small_id(schedule.id)
         value = self._writer.get(self._tables.schedules, key)
         if value is None:
@@ -91,18 +104,18 @@ class TickTables:
         return int(before)
 
     def early_ms(self, schedule: int) -> int:
-        """How long before their ticks jobs that use the schedule, or have used it, may be due."""
+        """Returns the most by which jitter makes any current or former job of the schedule due before its tick."""
         value = self._writer.get(self._tables.meta, meta_keys.meta_early(schedule))
         return keys.unpack_id(value) if value is not None else 0
 
     def note_early(self, schedule: Schedule, early_ms: int) -> None:
-        """Jobs that use the schedule may be due so long before their ticks. Nothing for an interval."""
+        """Records that a job of the schedule can be due `early_ms` before its ticks. Does nothing for an interval."""
         if not schedule.every_ms and early_ms > self.early_ms(schedule.id):
             self._writer.put(self._tables.meta, meta_keys.meta_early(schedule.id), keys.pack_id(early_ms))
             self._plan_extension(schedule)
 
     def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
-        """A new table of a schedule in use; the old one, if any, is no longer needed by any job."""
+        """Replaces a schedule's whole table, and numbers the ticks from 1. No job may still need the old ticks."""
         old = self._keys_before(schedule.id, keys.MAX_MS)
         if old:
             self._writer.delete_adjacent(self._tables.ticks, old)
@@ -110,7 +123,10 @@ class TickTables:
         self._put(schedule, ticks_ms, 1)
 
     def append(self, schedule: Schedule, ticks_ms: list[int], *, omitted: int = 0, is_final: bool = False) -> None:
-        """Ascending ticks after the last one. `omitted` ticks between that and these are counted, but not kept."""
+        """Appends ascending ticks to a table. With `is_final`, the schedule has no ticks after these.
+
+        `omitted` ticks lie between the table's last tick and these. They get numbers, but are not stored.
+        """
         if is_final:
             self.rules.write(schedule, dataclasses.replace(self.rules.of(schedule.id), is_final=True))
         self._put(schedule, ticks_ms, self.last_number(schedule.id) + omitted + 1)
@@ -118,7 +134,7 @@ class TickTables:
     def replace_after(
         self, schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: meta_rows.TickTableRow
     ) -> None:
-        """Replaces the table's ticks after that time with `ticks_ms`, which ascend."""
+        """Replaces the ticks later than `after_ms` with `ticks_ms`, which must ascend."""
         cursor = self._writer.cursor(self._tables.ticks)
         old: list[bytes] = []
         number = self.last_number(schedule.id) + 1
@@ -144,7 +160,9 @@ class TickTables:
         self._plan_extension(schedule)
 
     def trim(self, schedule: Schedule, before_ms: int, keep_from: int) -> None:
-        """Deletes ticks that are before that time and have lower numbers than that, never the last of the table."""
+        """Deletes the ticks that are earlier than `before_ms` and numbered below `keep_from`, except the
+        table's last.
+        """
         cursor = self._writer.cursor(self._tables.ticks)
         old = []
         if cursor.set_range(keys.tick(schedule.id, 0)):
@@ -157,7 +175,10 @@ class TickTables:
             self._writer.delete_adjacent(self._tables.ticks, old)
 
     def remove_some(self, schedule: int, limit: int) -> int:
-        """Removes up to `limit` ticks of an unused schedule. Returns how many; fewer means that its table is gone."""
+        """Deletes up to `limit` ticks of an unused schedule, and returns their number.
+
+        Below `limit`, the table is gone.
+        """
         old = self._keys_before(schedule, keys.MAX_MS, limit)
         if old:
             self._writer.delete_adjacent(self._tables.ticks, old)
@@ -173,24 +194,27 @@ class TickTables:
         return len(old)
 
     def last(self, schedule: int) -> int:
-        """The table's last tick; 0 when it has none."""
+        """Returns the time of the table's last tick, or 0 if it is empty."""
         cursor = self._writer.cursor(self._tables.ticks)
         return keys.unpack_tick(cursor.key())[1] if _seek_last(cursor, schedule) else 0
 
     def last_number(self, schedule: int) -> int:
-        """The number of the table's last tick; 0 when it has none."""
+        """Returns the number of the table's last tick, or 0 if it is empty."""
         cursor = self._writer.cursor(self._tables.ticks)
         return keys.unpack_id(cursor.value()) if _seek_last(cursor, schedule) else 0
 
     def charge_reads(self, ticks: int) -> None:
-        """Counts so many ticks towards the command's budget."""
+        """Charges the reading of this many ticks to the current command's budget of rows."""
         self._writer.written_rows += ticks // TICKS_PER_ROW
 
     def timetable(self, schedule: Schedule) -> Timetable:
         return Timetable(self, self._writer.cursor(self._tables.ticks), schedule)
 
     def has_ended(self, schedule: Schedule) -> bool:
-        """Whether no tick comes after the last one known. Jobs that have starved will be looked at again."""
+        """Whether the schedule has an end: an interval with an end time, or a cron schedule whose table is final.
+
+        If so, this also requests a new scan of the schedule's jobs that are awaiting ticks, which will complete them.
+        """
         if not (schedule.end_ms if schedule.every_ms else self.rules.of(schedule.id).is_final):
             return False
         place, first = meta_keys.meta_stamping(schedule.id), keys.pack_id(0)
@@ -210,7 +234,7 @@ class TickTables:
         return found
 
     def _plan_extension(self, schedule: Schedule) -> None:
-        """Notes when a cron schedule's table will need more."""
+        """Recomputes the time from which a cron schedule's table needs extending."""
         if schedule.every_ms:
             return
         if self.rules.of(schedule.id).is_final:
@@ -229,13 +253,16 @@ class TickTables:
             self._need_ms[schedule.id] = need_ms
             heapq.heappush(self._needs, (need_ms, schedule.id))
             if len(self._needs) > 2 * len(self._need_ms):
-                # Only a leader asks for needs, so nothing else removes outdated entries on a follower.
+                # Only the leader calls `needs`, so on a follower nothing else would remove the stale items.
                 self._needs = [(time_ms, number) for number, time_ms in self._need_ms.items()]
                 heapq.heapify(self._needs)
 
 
 class Timetable:
-    """One schedule's ticks, for one command: lookups are remembered."""
+    """Looks up the ticks of one schedule, cron or interval, during one command.
+
+    Lookups are cached, so an instance must not outlive the command or a change to the table.
+    """
 
     def __init__(self, tables: TickTables, cursor: lmdb.Cursor[bytes], schedule: Schedule) -> None:
         self._tables = tables
@@ -243,12 +270,15 @@ class Timetable:
         self._cursor = cursor
         self._schedule = schedule.id
         self._every_ms = schedule.every_ms
-        # The latest time that a tick of an interval may have.
+        # The latest time at which an interval may tick.
         self._until_ms = schedule.end_ms - 1 if schedule.end_ms else keys.MAX_MS
         self._has_ended: bool | None = None
+        # Caches `after`.
         self._after: dict[int, int | None] = {}
-        # By time: the latest tick that is not later, the one before it, and its number; None when there is none.
+        # By time: (the latest tick up to that time, the tick before it, the latest tick's number), or None if there is
+        # none.
         self._latest: dict[int, tuple[int, int, int] | None] = {}
+        # Caches `back`.
         self._back: dict[tuple[int, int], int] = {}
 
     @property
@@ -256,11 +286,17 @@ class Timetable:
         return self._every_ms > 0
 
     def may_tick_at(self, time_ms: int) -> bool:
-        """Whether a tick may have that time, which no trigger then has."""
+        """Whether the schedule could have a tick at this time.
+
+        Cron ticks fall on whole seconds, which triggers avoid.
+        """
         return self.is_interval or time_ms % SECOND_MS == 0
 
     def after(self, time_ms: int) -> int | None:
-        """The first tick later than `time_ms`, which for an interval is a tick itself; None: not known yet, or none."""
+        """Returns the first tick after `time_ms`, or None if there is none or it is not known yet.
+
+        For an interval, `time_ms` must itself be a tick.
+        """
         if self._every_ms:
             next_ms = time_ms + self._every_ms
             if next_ms <= self._until_ms:
@@ -278,16 +314,19 @@ class Timetable:
         return self._after[time_ms]
 
     def has_ended(self) -> bool:
-        """Whether the schedule has no later tick, rather than none known yet."""
+        """Whether a None from `after` means that the schedule has ended, rather than that its next tick is not known
+        yet.
+        """
         if self._has_ended is None:
             self._has_ended = self._tables.has_ended(self._whole)
         return self._has_ended
 
     def latest(self, tick_ms: int, until_ms: int, *, number: int | None = None) -> tuple[int, int, int]:
-        """From a tick to the latest one not after `until_ms`: (that tick, the one before it, how many before it).
+        """Skips from `tick_ms` to the latest tick up to `until_ms`. Returns (that tick, the tick before it, ticks
+        skipped).
 
-        (tick_ms, tick_ms, 0) when no other tick lies between. `number` is the tick's, for one that the table may not
-        hold any more; without it, ticks before the table are not counted.
+        Returns (tick_ms, tick_ms, 0) if no later tick qualifies. Pass the `number` of `tick_ms` if that tick may have
+        been trimmed from the table; without it, the trimmed ticks after `tick_ms` are not counted.
         """
         if self._every_ms:
             latest_ms = max(tick_ms, latest_interval_tick(self._every_ms, tick_ms, min(until_ms, self._until_ms)))
@@ -304,12 +343,15 @@ class Timetable:
         if number is None:
             number = self.number(tick_ms)
         if number is None:
-            # The tick itself, and the table's later ticks.
+            # The tick has been trimmed, so it counts as if it directly preceded the next stored tick.
             number = (self.number(following_ms) or latest_number) - 1
         return latest_ms, before_ms, latest_number - number
 
     def back(self, tick_ms: int, steps: int) -> int:
-        """The tick so many before this one, which for cron is in the table. The search stops at a gap in the table."""
+        """Returns the tick `steps` before `tick_ms`, which must be stored if it is a cron tick.
+
+        Stops at a gap in the table.
+        """
         if self._every_ms:
             return tick_ms - steps * self._every_ms
         if (tick_ms, steps) not in self._back:
@@ -319,7 +361,10 @@ class Timetable:
             found = list(islice(cursor.iterprev(values=False), steps + 1))
 
             def is_beyond(at: int) -> bool:
-                """Whether it is another schedule's, or comes before some that the table lacks: so are all after it."""
+                """Whether this row belongs to another schedule, or lies before a gap.
+
+                If so, all earlier rows do too.
+                """
                 cursor.set_key(found[at])
                 return keys.unpack_tick(found[at])[0] != self._schedule or keys.unpack_id(cursor.value()) != number - at
 
@@ -329,12 +374,12 @@ class Timetable:
         return self._back[tick_ms, steps]
 
     def before(self, tick_ms: int) -> int | None:
-        """The cron table's last tick before that time; None when there is none."""
+        """Returns the last stored cron tick before `tick_ms`, or None."""
         found = self._find(tick_ms - 1)
         return found[0] if found is not None else None
 
     def first_from(self, tick_ms: int, from_ms: int) -> int | None:
-        """The first tick that is neither before `tick_ms`, a tick itself, nor before `from_ms`."""
+        """Returns the first tick at or after both `tick_ms`, which is a tick, and `from_ms`. None is as for `after`."""
         if from_ms <= tick_ms:
             return tick_ms
         if self._every_ms:
@@ -342,31 +387,37 @@ class Timetable:
         return self.after(from_ms - 1)
 
     def is_cut_off(self, tick_ms: int, until_ms: int) -> bool:
-        """Whether the table ends with this tick though there may be later ones up to `until_ms`."""
+        """Whether the table ends at this tick, although the schedule may have further ticks up to `until_ms`."""
         return until_ms - tick_ms >= SECOND_MS and self.after(tick_ms) is None and not self.has_ended()
 
     def holds(self, tick_ms: int) -> bool:
-        """Whether the ticks that come after this one, a tick itself, are all known or can be counted."""
+        """Whether the ticks after this tick can be counted: always for an interval, and for cron if the
+        tick is stored.
+        """
         return self._every_ms > 0 or self.number(tick_ms) is not None
 
     def number(self, tick_ms: int) -> int | None:
-        """The number of a tick of the table; None when it does not hold it."""
+        """Returns the number of a stored tick, or None if the table does not have it."""
         key = keys.tick(self._schedule, tick_ms)
         return keys.unpack_id(self._cursor.value()) if self._cursor.set_key(key) else None
 
     def omitted(self, tick_ms: int, following_ms: int) -> int:
-        """How many ticks between two neighbours of the table it leaves out; 0 where it does not hold both."""
+        """Returns how many unstored ticks lie between two adjacent stored ticks; 0 if either of the two is
+        not stored.
+        """
         number, following = self.number(tick_ms), self.number(following_ms)
         return following - number - 1 if number is not None and following is not None else 0
 
     def forgotten_after(self, tick_ms: int, number: int) -> int:
-        """How many ticks the table lacks between a tick that it does not hold, of this number, and the next it has."""
+        """Returns how many ticks are missing between a trimmed tick, which had this number, and the next
+        stored tick.
+        """
         following_ms = self.after(tick_ms)
         following = self.number(following_ms) if following_ms is not None else None
         return following - number - 1 if following is not None else 0
 
     def newest_number(self, until_ms: int) -> int:
-        """The number of the latest tick of the table that is not after that time; 0 when there is none."""
+        """Returns the number of the latest stored tick up to `until_ms`, or 0 if there is none."""
         found = self._find(until_ms)
         return found[2] if found is not None else 0
 
@@ -392,6 +443,6 @@ class Timetable:
 
 
 def _seek_last(cursor: lmdb.Cursor[bytes], schedule: int) -> bool:
-    """Stands the cursor on the schedule's last tick; False when it has none."""
+    """Moves the cursor to the schedule's last tick. Returns False if the schedule has none."""
     found = cursor.set_range(keys.tick(schedule + 1, 0))
     return (cursor.prev() if found else cursor.last()) and keys.unpack_tick(cursor.key())[0] == schedule

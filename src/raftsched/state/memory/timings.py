@@ -1,4 +1,7 @@
-"""The waits and durations that this node has measured, until it proposes them for the history of queues."""
+"""Accumulates the queue waits and run durations that this node has measured.
+
+node/timings_loop.py periodically takes them, and proposes them for the replicated history of queues.
+"""
 
 from collections import defaultdict
 
@@ -6,7 +9,7 @@ from raftsched.store.queues.history_rows import STEP_MS, Figures
 
 
 class _Measurements:
-    """Keeps the number, the sum and the largest of the measurements, by the number of the step and the queue."""
+    """Keeps [count, sum, maximum] of the measurements, by (number of the ten-minute step, queue)."""
 
     def __init__(self) -> None:
         self.found: defaultdict[tuple[int, str], list[int]] = defaultdict(lambda: [0, 0, 0])
@@ -20,7 +23,7 @@ class _Measurements:
 
 
 class Timings:
-    """Used on the core thread. No decision reads it."""
+    """The measurements since the last `take`. Only the core thread uses it, and no decision reads it."""
 
     def __init__(self) -> None:
         self.waits, self.durations = _Measurements(), _Measurements()
@@ -29,7 +32,7 @@ class Timings:
         return bool(self.waits.found or self.durations.found)
 
     def take(self) -> dict[int, dict[str, Figures]]:
-        """Returns the figures by the start of their step and their queue, and forgets them."""
+        """Returns the figures by the start time of their step and by queue, and resets them."""
         waits, durations = self.waits.found, self.durations.found
         self.waits, self.durations = _Measurements(), _Measurements()
         steps: dict[int, dict[str, Figures]] = {}
