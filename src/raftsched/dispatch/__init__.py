@@ -1,6 +1,12 @@
-"""Pumps that turn time, credit and calls into commands. A pump may be late, repeat itself or die.
+"""The background loops that turn time, workers' credit and API calls into Raft commands, and the worker streams.
 
-* The time to fire: `fire_loop`; past a backlog, `fire_ahead`. The node that fires a shard: `shards`.
-* The size and time of leases: `lease_loop`, `lease_pace`. Workers' messages: `worker_stream`, `worker_messages`.
-* The leader's chores: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop`, `sweep_loop`, `bulk_loop`.
+A loop only proposes; the state machine checks every command. A loop may therefore be late, repeat itself or die without
+harm. The loops run on the core thread, which calls their `step` methods.
+
+* When to fire due jobs: `fire_loop`, and `fire_ahead` during a backlog. Which node fires each shard: `shards`.
+* When and how much to lease: `lease_loop`, `lease_pace`, `head_start`.
+* The workers' connections, on the event loop: `worker_stream`, `worker_messages`, `worker_hub`.
+* The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,
+  `bulk_loop`.
+* This node's commands that await their result: `pending`.
 """

@@ -1,6 +1,7 @@
-"""Searches on the leader for the items of bulk actions, and proposes BulkStep. Runs on the core thread.
+"""The leader's background loop for bulk actions: searches for the next items, and proposes BulkStep.
 
-One step is under way at a time, and a pause follows it, so that other commands always come between two steps.
+One step is in flight at a time, and a pause follows it, so other commands always get in between two steps. The loop
+runs on the core thread.
 """
 
 from collections.abc import Callable, Collection
@@ -17,28 +18,32 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import rows
 from raftsched.v1 import bulk_pb2
 
-# The search for one step, in about microseconds.
+# The budget of one step's search, in units of about a microsecond.
 SEARCH_COST = 4_000
-# The weight of an item among the operations of an entry.
+# How many operations one item counts as, when commands are batched into an entry.
 OPS_PER_ITEM = 20
 PAUSE_S = 0.002
 FAILED_WAIT_S = 1.0
-# A replay waits for the workers while so many executions are ready in its queues, since fresh ones line up behind
-# them. It still makes a step now and then, so that a lasting backlog cannot stop it.
+# A bulk replay waits while one of its queues has this many ready executions, since new executions would queue up behind
+# the replayed ones. It still takes a step every LONGEST_DELAY_S, so a permanent backlog cannot stop it.
 BACKLOG = 2_000
 LONGEST_DELAY_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Replay:
-    """The queues that a replay's last step has filled, and the time of that step."""
+    """The queues to which a bulk replay's last step added executions, and the monotonic time of that step."""
 
     queues: Collection[str]
     stepped_s: float
 
 
 class BulkLoop:
-    """Stepped at least once a second while this node leads. Replays wait while there is a `refusal_of_work`."""
+    """Advances the running bulk actions round-robin. The engine calls `step` at least once a second while this node
+    leads.
+
+    Replays create new work, so they wait while `refusal_of_work` returns an error, such as for nearly full disks.
+    """
 
     def __init__(
         self, machine: Machine, submit: Submit, clock: Clock, *, refusal_of_work: Callable[[], Exception | None]
@@ -49,12 +54,15 @@ class BulkLoop:
         self._refusal_of_work = refusal_of_work
         self._in_flight = False
         self._not_before_s = 0.0
+        # The applied index at which no action was running. Nothing is read again until another entry is applied.
         self._idle_at_index = -1
+        # The round-robin cursor: the id of the action that had the last step.
         self._last_action = 0
+        # The running replays that have had a step, by action id.
         self._replays: dict[int, _Replay] = {}
 
     def step(self, now_s: float) -> float | None:
-        """Proposes a step of the next action in turn. Returns as FireLoop.step."""
+        """Proposes a step of the next action. Returns the seconds until the next call, or None if no time is known."""
         if self._in_flight or self._idle_at_index == self._machine.applied_index:
             return None
         if now_s < self._not_before_s:

@@ -1,4 +1,8 @@
-"""One node's view of the cluster at one moment, taken as one consistent value."""
+"""An immutable snapshot of the cluster's status, as one node sees it.
+
+The core thread builds it, and the API reads it for status, health and metrics. "This node" below is the node that built
+the snapshot.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,9 +12,9 @@ from raftsched.model import levels
 
 @dataclass(frozen=True, slots=True)
 class PeerView:
-    """Another node, as the node that answers sees it. `match_index` is 0 unless that node leads.
+    """A member of the cluster. `match_index` is 0 unless this node is the leader.
 
-    A member that does not vote is a learner: it has been added and has not caught up yet.
+    A member that does not vote is a learner: it has been added, and has not caught up yet.
     """
 
     node_id: int
@@ -19,15 +23,15 @@ class PeerView:
     match_index: int
     is_voter: bool = True
     http_url: str = ""
-    # The raftsched.v1.NodeHealth in the peer's latest report; 0 if it tells none.
+    # The raftsched.v1.NodeHealth in the peer's latest report, or 0 if the report has none.
     health: int = 0
-    # The peer has sent no report for some seconds.
+    # Whether the peer has sent no report for several seconds.
     is_silent: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class VerificationView:
-    """The newest verification on the node that answers, as raftsched.v1.GetVerificationResponse has it."""
+    """This node's latest verification of its data. The fields are those of raftsched.v1.GetVerificationResponse."""
 
     index: int
     state: int
@@ -42,29 +46,34 @@ class VerificationView:
 
 @dataclass(frozen=True, slots=True)
 class DiskView:
-    """A node's disk, in bytes: the free room, and the part of it that is kept for work already registered."""
+    """A node's available disk space, and the part of it that is reserved for work that is already registered."""
 
-    room: int
-    reserve: int
+    available_bytes: int
+    reserve_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
 class LevelView:
-    """The level of the answering node's state, and the highest level that this node runs."""
+    """The level (the replicated version of behaviour and formats) of this node's state, and the highest that it
+    supports.
+    """
 
     current: int = levels.HIGHEST
     highest: int = levels.HIGHEST
-    # By member; None: not connected to the answering node.
+    # The release of each member, or None for a member that is not connected to this node.
     releases: Mapping[int, levels.Release | None] = field(default_factory=dict)
-    # A sentence for each member that keeps the level from rising.
+    # One sentence for each member that prevents the upgrade to the next level.
     held_back_by: tuple[str, ...] = ()
-    # A sentence for each member that stays behind.
+    # One sentence for each member that is stuck on an older release.
     alarms: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class ClockView:
-    """How far the replicated clock is ahead of the nodes' clocks, and its latest rewind; 0 where there is none."""
+    """How far the replicated clock is ahead of the nodes' clocks, and its latest rewind.
+
+    Each is 0 if it does not apply.
+    """
 
     ahead_ms: int = 0
     rewound_to_ms: int = 0
@@ -74,10 +83,10 @@ class ClockView:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """`peers` holds every member, the answering node included; `leader_id` is None when none is known.
+    """The whole snapshot. `peers` has every member, including this node, and `leader_id` is None if no leader is known.
 
-    `is_cut_off`: the node once knew the commit index, and has had no leader for longer than an election takes. `health`
-    is a value of raftsched.v1.NodeHealth, `digest` hex, `now_ms` the replicated clock.
+    `is_cut_off` means that this node once knew the commit index, and has now had no leader for longer than an election
+    takes. `health` is a value of raftsched.v1.NodeHealth, `digest` is in hex, and `now_ms` is the replicated clock.
     """
 
     node_id: int
@@ -96,13 +105,13 @@ class ClusterView:
     level: LevelView = field(default_factory=LevelView)
     clock: ClockView = field(default_factory=ClockView)
     is_cut_off: bool = False
-    # More dead letters raise an alarm; 0: never.
+    # An alarm is raised when there are more dead letters than this. 0 disables the alarm.
     dead_letter_quota: int = 0
-    # This node's disk, while it is nearly full.
+    # This node's disk while it is nearly full, and None otherwise.
     full_disk: DiskView | None = None
-    # None: nothing was verified since the node's start.
+    # None if no verification has run since the node started.
     verification: VerificationView | None = None
-    # A sentence for each risk of this node that is no alarm.
+    # One sentence for each risk on this node that is not serious enough for an alarm.
     warnings: tuple[str, ...] = ()
-    # The members from which this node must hear before its new disk can count.
+    # If this node started with an empty disk: the members that must respond before it may count towards a quorum.
     waits_for: tuple[int, ...] = ()

@@ -1,4 +1,8 @@
-"""Logs the failures that one worker stream reports. Above DEBUG, one line sums up all but the first few of a period."""
+"""Logs the failed attempts that one worker stream reports, with a rate limit.
+
+At INFO, the first IN_FULL failures of each period get a line each, and one line summarizes the rest. At DEBUG, every
+failure gets a line.
+"""
 
 import asyncio
 import logging
@@ -15,13 +19,17 @@ _MAX_CLASSES = 20
 
 
 class FailureLog:
-    """Lives on the event loop."""
+    """The failures of one stream in the current period. It is used only on the event loop."""
 
     def __init__(self) -> None:
+        # How many more failures get their own line in this period.
         self._lines_left = IN_FULL
+        # The number of failures that got no line, and below, their counts by error class.
         self._unlogged = 0
         self._classes: Counter[str] = Counter()
+        # The log fields for the summary: the session, the worker, and the last error that got no line.
         self._fields: dict[str, object] = {}
+        # Ends the period. It is None between periods, and the next failure starts it.
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, session: int, worker: str, failures: Sequence[worker_pb2.Failure]) -> None:
@@ -35,7 +43,7 @@ class FailureLog:
         for one in failures[:shown]:
             fields = {"token": one.token, "execution": one.execution_id, "permanent": one.permanent}
             logger.info(
-                "attempt put off" if one.snooze else "attempt failed",
+                "attempt snoozed" if one.snooze else "attempt failed",
                 extra={**self._fields, **fields, "error": _first_line(one.error)},
             )
         if rest := failures[shown:]:
@@ -46,12 +54,12 @@ class FailureLog:
                     self._classes[_first_line(name)] += count
 
     def end_period(self) -> None:
-        """Logs the number of attempts that were left out, their classes and the last error."""
+        """Logs how many failures got no line, with their error classes and the last error, and ends the period."""
         if self._timer is not None:
             self._timer.cancel()
         if self._unlogged:
             fields = {"count": self._unlogged, "classes": dict(self._classes)}
-            logger.info("more attempts failed or were put off", extra={**self._fields, **fields})
+            logger.info("more attempts failed or were snoozed", extra={**self._fields, **fields})
         self._lines_left, self._unlogged, self._timer = IN_FULL, 0, None
         self._classes.clear()
 

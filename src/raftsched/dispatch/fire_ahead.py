@@ -1,13 +1,16 @@
-"""Chooses rows to fire ahead of older ones, so that one tenant's backlog does not hold up the others.
+"""Picks due jobs to fire out of order, so that one tenant's backlog does not delay the others.
 
-Fire takes due rows oldest first, whoever owns them. When a million rows of one lane of the ready queue come before
-others', this pump looks past them. Pass after pass it goes through the due rows, oldest first, and picks those of lanes
-with few ready executions. A lane with plenty is left to Fire from then on, so that within a lane the oldest always goes
-first. If such a lane runs dry while Fire rests, the passes begin anew with the oldest row. Choices are this node's
-alone; the state machine checks each row.
+An ordinary Fire command takes the rows of the due index oldest first, whoever owns them. If a million rows of one lane
+(a subqueue of the ready queue) come first, every other lane would wait for them. While firing is behind, the fire loop
+therefore uses this module to scan the due rows in repeated passes, oldest first, and fires the rows of lanes that have
+few ready executions. The choice is local to this node; the state machine checks each row.
 
-A lane with a good share of the oldest rows is left to Fire too, for as long as Fire runs and that share lasts. Picking
-its rows from between the others would cost more than firing them all. Runs on the core thread.
+The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
+
+* A *backlogged* lane had at least FULL ready executions when the scan reached it. It stays skipped, so that its jobs
+  still fire oldest first. If it runs low while the ordinary Fire is idle, the scan restarts at the oldest row.
+* A *dominant* lane has a large fraction of the oldest rows while the ordinary Fire is running. Picking its rows from
+  among the others would cost more than firing them all.
 """
 
 import heapq
@@ -18,25 +21,30 @@ from raftsched.dispatch.ports import Clock, MachineViews
 from raftsched.state.scheduler.lanes import FULL
 from raftsched.store import keys
 
-# Rows looked at in one step: some 10 ms.
+# The most rows that one step scans, which takes about 10 ms.
 STEP_ROWS = 10_000
-# Rows looked at, and picked, at once.
+# The most rows that one read returns, and that one step picks.
 CHUNK_ROWS = 2_000
-# The fixed cost of a look, in rows.
+# The fixed cost of one read, expressed in rows.
 READ_COST_ROWS = 20
-# The time from one pass's start to the next.
+# The least time from the start of one pass to the start of the next.
 PASS_EVERY_S = 0.1
-# A pass starts so much earlier than the last one did: a job that was created late may be due at an earlier time.
+# A pass starts this long before the due time at which the previous one ended, because a job that was created since may
+# have an earlier due time.
 LOOK_BACK_MS = 1_000
-# A lane runs dry below this share of FULL. New passes wait so long for each row looked at, so they take 5 % of
-# the time.
+# A backlogged lane runs low below this fraction of FULL. A restart is delayed by REST_PER_ROW_S for each row scanned,
+# which limits rescanning to 5 % of the time.
 LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
-# Fire feeds a lane that has this share of the oldest rows. So many are looked at in each shard.
+# A lane is dominant if it has this fraction of the oldest rows. FRONT_ROWS rows of each shard are sampled.
 DOMINANT_FRACTION, FRONT_ROWS = 0.125, 32
 
 
 class FireAhead:
-    """`scanned` while Fire is behind, `reset` when it is not. `is_scanning` says whether a pass is under way."""
+    """The state of the scan. The fire loop calls `scan` while firing is behind, and `reset` once it has caught up.
+
+    It is used only on the core thread. Invariant: `_dominant` is a subset of `_skipped`; the other skipped lanes are
+    the backlogged ones.
+    """
 
     def __init__(self, *, machine: MachineViews, clock: Clock) -> None:
         self._machine = machine
@@ -44,17 +52,22 @@ class FireAhead:
         self.reset()
 
     def reset(self) -> None:
-        """Starts the next pass at the oldest row. Call it when nothing is behind, or when the shards have changed."""
-        # Lanes that are left to Fire.
+        """Forgets all state, so that the next pass starts at the oldest row.
+
+        Also call it when this node's shards change.
+        """
+        # The lanes whose rows the scan leaves to the ordinary Fire.
         self._skipped: set[bytes] = set()
-        # The lanes that are left to Fire only because it feeds them.
+        # The lanes that are skipped only because they dominate the oldest rows.
         self._dominant: set[bytes] = set()
-        # (second, key of the first row not looked at), by shard.
+        # A min-heap with (due second, key) of each shard's next row to scan. It is empty between passes.
         self._heads: list[tuple[int, bytes]] = []
-        # A pass covers only the rows that were due when it began, and skips the shards that had none.
+        # The time at which the latest pass began, or None after a reset. A pass covers only the rows due by then.
         self._began_ms: int | None = None
         self._next_pass_s = 0.0
+        # The monotonic time before which a lane that runs low does not restart the scan.
         self._restart_not_before_s = self._clock.monotonic()
+        # The keys of the last pick, if its command fired only some of them. They are proposed again.
         self._retry_keys: list[bytes] = []
 
     @property
@@ -64,20 +77,27 @@ class FireAhead:
 
     @property
     def is_scanning(self) -> bool:
+        """Whether a pass is in progress."""
         return bool(self._heads)
 
     @property
     def wait_s(self) -> float:
-        """The time until there is more to look at."""
+        """The seconds until `scan` has more work."""
         return 0.0 if self._heads or self._retry_keys else max(0.0, self._next_pass_s - self._clock.monotonic())
 
     def backlogged_lanes_have(self, enough: int) -> bool:
-        """Whether so much of every lane that is left to Fire is ready already. A fed lane can wait for a pass."""
+        """Whether there are backlogged lanes, and each has at least `enough` ready executions.
+
+        Dominant lanes do not count.
+        """
         full = self._skipped - self._dominant
         return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
-    def scanned(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
-        """The keys to fire now, from one bounded step of a pass over the rows due at `now_ms` or a little earlier."""
+    def scan(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
+        """Advances the scan by one bounded step, and returns the keys of the due rows to fire now.
+
+        `fire_runs` says whether the ordinary Fire is running, rather than idle because workers have enough.
+        """
         if self._retry_keys:
             again, self._retry_keys = self._retry_keys, []
             return again
@@ -91,7 +111,7 @@ class FireAhead:
         left = STEP_ROWS
         while self._heads and left > 0 and len(picked) < CHUNK_ROWS:
             _, start = heapq.heappop(self._heads)
-            # Up to the end of the second in which another shard has something due.
+            # To keep the oldest rows first, read only to the end of the second in which another shard has a due row.
             until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
             scanned = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
             picked += self._pick(scanned.keys, scanned.lanes)
@@ -102,16 +122,19 @@ class FireAhead:
         return picked
 
     def fired(self, asked: Sequence[bytes], count: int) -> None:
-        """Notes that so many of the picked rows have fired."""
+        """Records that `count` of the picked rows, `asked`, have fired."""
         if 0 < count < len(asked):
-            # One command may not fire them all. The next one passes over the rows that have fired.
+            # The command stopped early. The same keys are proposed again, and the rows that have fired are ignored.
             self._retry_keys = list(asked)
 
     def _has_low_lane(self) -> bool:
         return any(self._machine.ready_in(lane) < LOW_FRACTION * FULL for lane in self._skipped - self._dominant)
 
     def _update_dominant_lanes(self, shards: Sequence[int], now_ms: int) -> None:
-        """Finds the fed lanes before the first pass. Once any of them runs short, passes begin anew without them."""
+        """Finds the dominant lanes before the first pass.
+
+        Later, restarts the scan if one of them is no longer dominant.
+        """
         if not self.is_active:
             self._dominant = {
                 lane for lane in self._dominant_lanes(shards, now_ms) if self._machine.ready_in(lane) < FULL
@@ -123,7 +146,7 @@ class FireAhead:
             self.reset()
 
     def _dominant_lanes(self, shards: Sequence[int], now_ms: int) -> set[bytes]:
-        """The lanes with a good share of the oldest second's first rows."""
+        """Returns the lanes that have at least DOMINANT_FRACTION of the rows sampled from the oldest due second."""
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
         samples = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]

@@ -1,8 +1,9 @@
-"""Proposes Fire for the shards this node owns, when the next row is due and workers can use more.
+"""The background loop that proposes Fire, the command that turns due jobs into ready executions.
 
-Rows fire oldest first. While firing is behind, the picks of fire_ahead.py go first.
+Each node fires the shards of the due index that it owns, when the earliest row is due and the workers can use more
+executions. Rows fire oldest first. While firing is behind, the rows that fire_ahead.py picks go before them.
 
-Driven by the next due time: it sleeps until then, or until something is applied. Runs on the core thread.
+The loop runs on the core thread. It sleeps until the next due time, or until an entry is applied.
 """
 
 from collections.abc import Callable, Collection
@@ -12,22 +13,28 @@ from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Result
 
-# Rows a command moves: enough to be batch-wise, little enough that an entry applies in some 10 ms.
+# The most rows for one Fire: enough to batch well, and few enough that the entry applies in about 10 ms.
 FIRE_LIMIT = 2_000
-# The limit after a light Fire. It takes no longer, and gives each lane a longer run of neighbours.
+# The limit after a Fire whose rows were cheap to fire (`Fired.is_light`). It takes no longer to apply, and gives each
+# lane a longer run of consecutive ids.
 LIGHT_FIRE_LIMIT = 5_000
-# More than this ready in every served queue serves nobody: it would only make LMDB's working set larger.
+# Firing pauses once every worker group has this many executions to lease. More would only enlarge LMDB's working set.
 READY_ENOUGH = 8_192
-# In a queue of several lanes, a job that is due later may have the next turn. Turns are dealt among ready executions.
+# The same bound for a queue with several lanes. The scheduler chooses only among ready executions, and a job that is
+# due later may be the one that it should serve next.
 READY_ENOUGH_SHARED = 1_000_000
-# After a Fire that moved nothing: the replicated clock is behind this node's, and catches up with every entry.
+# The wait after a Fire that fired nothing. The replicated clock is then behind this node's, and advances with each
+# entry.
 CLOCK_BEHIND_WAIT_S = 0.01
-# Fire is behind when the oldest row has been due for so long; then others' rows may have to go first.
+# Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 
 
 class FireLoop:
-    """`served_queues` gives the queues that some live worker of the cluster serves."""
+    """Proposes Fire for this node's shards. `served_queues` returns the queues that have a live worker anywhere.
+
+    It is used only on the core thread. Invariant: at most one Fire is in flight.
+    """
 
     def __init__(
         self,
@@ -44,16 +51,23 @@ class FireLoop:
         self._clock = clock
         self._served_queues = served_queues
         self._in_flight = False
+        # Whether the last Fire was cheap and left due rows behind, so that the next may use LIGHT_FIRE_LIMIT.
         self._was_light = False
+        # The monotonic time before which no ordinary Fire is proposed.
         self._not_before_s = 0.0
+        # The shards' owners as last seen, and below, the shards among them that this node owns.
         self._owners: tuple[int, ...] = ()
         self._shards: list[int] = []
+        # The earliest due time in those shards, as of the applied index below. The index -1 forces a new read.
         self._next_due_ms: int | None = None
         self._read_at_index = -1
         self._ahead = FireAhead(machine=machine, clock=clock)
 
     def step(self) -> float | None:
-        """Proposes if it is time. Returns the seconds to the next call; None: when something applied."""
+        """Proposes a Fire if one is due.
+
+        Returns the seconds until the next call, or None to wait for an applied entry.
+        """
         if self._in_flight:
             return None
         due_ms = self._due_ms()
@@ -62,7 +76,7 @@ class FireLoop:
             if self._ahead.is_active:
                 self._ahead.reset()
         elif (self._ahead.is_active or self._machine.has_full_lane) and self._served_queues():
-            picked = self._ahead.look(self._shards, now_ms, fire_runs=self._backlog_is_low())
+            picked = self._ahead.scan(self._shards, now_ms, fire_runs=self._backlog_is_low())
             if picked:
                 self._fire_ahead(picked)
                 return None
@@ -102,7 +116,7 @@ class FireLoop:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
 
     def _due_ms(self) -> int | None:
-        """Earliest due row of this node's shards, looked up once per applied entry."""
+        """Returns the earliest due time in this node's shards. It is read once for each applied entry."""
         owners = self._machine.shard_owners
         if owners is not self._owners:
             self._owners = owners
@@ -115,7 +129,7 @@ class FireLoop:
         return self._next_due_ms
 
     def _backlog_is_low(self) -> bool:
-        """Whether any workers could use more. A backlog that they cannot lease must not hold up their work."""
+        """Whether any worker group could use more ready executions. Those that the group cannot lease do not count."""
         served = self._served_queues()
         if not served:
             return sum(self._machine.ready_by_queue.values()) < READY_ENOUGH

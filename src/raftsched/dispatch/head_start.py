@@ -1,7 +1,8 @@
-"""Sends a Fire and a Lease right behind the create of a lone job that is due at once. Runs on the core thread.
+"""Cuts the latency of a single job that is due at once, by proposing a Fire and a Lease right after its create.
 
-The three commands then share a log entry, and the job starts after one round to the quorum instead of three. A wrong
-guess costs two commands that find nothing: the pumps still see to the job.
+The three commands then share one log entry, so the job starts after one quorum round trip instead of three. A wrong
+guess only costs two commands that find nothing, and the fire and lease loops still start the job. It runs on the core
+thread.
 """
 
 from raftsched.dispatch.lease_loop import LeaseLoop
@@ -12,7 +13,7 @@ from raftsched.store import keys
 
 
 class HeadStart:
-    """One job at a time gets it. While creates overlap, the pumps' batches are cheaper."""
+    """Gives one job at a time a head start. While creates overlap, the batches of the ordinary loops are cheaper."""
 
     def __init__(self, machine: MachineViews, submit: Submit, clock: Clock, lease_loop: LeaseLoop) -> None:
         self._machine = machine
@@ -22,7 +23,7 @@ class HeadStart:
         self._in_flight = False
 
     def follow(self, command: command_pb2.Command) -> None:
-        """Call with a caller's command that has just been proposed."""
+        """Proposes the Fire and the Lease if `command` qualifies. Call it right after proposing a caller's command."""
         create = command.create_jobs
         if self._in_flight or len(create.jobs) != 1:
             return
@@ -34,7 +35,7 @@ class HeadStart:
             return
         if lease := self._lease_loop.lease_for(profile.queue, profile.handler, profile.namespace):
             self._in_flight = True
-            # The job's shard follows from its id, which is not known yet.
+            # All shards are named, because the job's shard follows from its id, which is not assigned yet.
             fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=1)
             self._submit(command_pb2.Command(fire=fire), 1, self._on_fired)
             lease()

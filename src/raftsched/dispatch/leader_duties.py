@@ -1,6 +1,8 @@
-"""The leader's own proposals: its arrival, expiries, coming ticks and the owners of shards.
+"""Proposes the commands that only the leader proposes.
 
-Another leader may propose the same; the state machine takes each once. Runs on the core thread.
+They are LeaderStarted after an election, Tick when a session or another deadline expires, and AssignShards. This module
+also drives the loops for cron ticks, retention and the sweep. A deposed leader may propose the same commands, which the
+state machine tolerates. It runs on the core thread.
 """
 
 import logging
@@ -21,9 +23,10 @@ logger = logging.getLogger(__name__)
 
 TICK_LIMIT = 1_000
 TICK_RETRY_S = 0.02
-# Waiting commands may leave no room for the leader's announcement, so it is made again after so long.
+# LeaderStarted is rejected if too many commands are waiting. It is then proposed again after this time.
 ANNOUNCE_AGAIN_S = 0.05
-# How often shards are shared out anew, and schedules looked at, when something happens anyway, and at least.
+# The shard assignment and the tick tables are reviewed at most every REVIEW_EVERY_S while the node is busy, and at
+# least every REVIEW_AT_LEAST_EVERY_S.
 REVIEW_EVERY_S = 0.5
 REVIEW_AT_LEAST_EVERY_S = 1.0
 NEVER_S = float("-inf")
@@ -31,11 +34,14 @@ DEFAULT_RETENTION = RetentionSettings()
 
 
 class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
-    """The views that the leader's pumps read."""
+    """The parts of the state machine that the leader's loops read."""
 
 
 class LeaderDuties:
-    """Idle while this node follows; `lead` when it wins an election."""
+    """Call `lead` when this node wins an election, and then `step` for as long as it leads.
+
+    It is used only on the core thread. Invariant: nothing else is proposed until this term's LeaderStarted is applied.
+    """
 
     def __init__(
         self,
@@ -54,22 +60,25 @@ class LeaderDuties:
         self._clock = clock
         self._session_grace_ms = session_grace_ms
         self._term = 0
+        # Whether the LeaderStarted of `_term` has been applied.
         self._started = False
-        # When the announcement is made again; None: it is under way, or through.
+        # When to propose LeaderStarted again. None while it is in flight, and once it is applied.
         self._announce_at_s: float | None = None
+        # Whether a Tick is in flight. That command expires deadlines; it is unrelated to the cron ticks of `_ticks`.
         self._tick_in_flight = False
         self._tick_not_before_s = 0.0
         self._ticks = TickLoop(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
         self._reclaim = ReclaimLoop(machine=machine, submit=submit, clock=clock, settings=retention)
         self._sweep = SweepLoop(machine=machine, submit=submit, clock=clock)
+        # Whether an AssignShards is in flight.
         self._assigning = False
         self._reviewed_s = NEVER_S
-        # Looked up once per applied entry.
+        # The earliest deadline, as of the applied index below.
         self._deadline_ms: int | None = None
         self._read_at_index = -1
 
     def lead(self, term: int) -> None:
-        """This node leads from now on, in `term`."""
+        """Starts leading in `term`, and proposes LeaderStarted."""
         self._term = term
         self._started = False
         self.review_now()
@@ -91,10 +100,13 @@ class LeaderDuties:
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
     def step(self, live_nodes: Mapping[int, int]) -> float | None:
-        """Proposes due commands. `live_nodes`: workers' credit at each node in contact. Returns as FireLoop.step."""
+        """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
+
+        `live_nodes` has the capacity of the workers at each node that the leader is in contact with.
+        """
         now_s = self._clock.monotonic()
         if not self._started:
-            # Nothing may expire before LeaderStarted has set the grace.
+            # No session may expire before LeaderStarted has given workers their grace period.
             if self._announce_at_s is not None and now_s >= self._announce_at_s:
                 self._announce()
             return None if self._announce_at_s is None else max(0.0, self._announce_at_s - now_s)
@@ -111,7 +123,7 @@ class LeaderDuties:
         return min(wait for wait in waits if wait is not None)
 
     def review_now(self) -> None:
-        """Nodes or workers came or went, or a schedule is new: look at once."""
+        """Makes the next step review shards and schedules. Call it when nodes, workers or schedules have changed."""
         self._reviewed_s = NEVER_S
 
     def _expire(self, now_s: float) -> float | None:
@@ -141,7 +153,7 @@ class LeaderDuties:
         if self._assigning or wanted == owners or not worth_moving(owners, wanted, live_nodes):
             return
         self._assigning = True
-        logger.info("sharing out shards", extra={"owners": wanted, "credits": dict(live_nodes)})
+        logger.info("reassigning shards", extra={"owners": wanted, "credits": dict(live_nodes)})
         assign = command_pb2.AssignShards(owners=wanted)
         self._submit(command_pb2.Command(assign_shards=assign), 1, self._on_assigned)
 

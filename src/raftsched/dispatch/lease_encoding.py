@@ -1,4 +1,4 @@
-"""A granted block of executions as the message a worker gets."""
+"""Encodes the result of a Lease command as the LeaseBatch message that a worker stream sends."""
 
 from itertools import count
 
@@ -7,7 +7,7 @@ from raftsched.v1 import worker_pb2
 
 
 def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
-    """Columns that say nothing are left empty (see worker.proto)."""
+    """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto."""
     batch = worker_pb2.LeaseBatch(
         token=leased.token,
         execution_ids=leased.executions,

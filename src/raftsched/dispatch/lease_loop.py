@@ -1,4 +1,9 @@
-"""Turns the credits of this node's worker streams into Lease commands. Runs on the core thread."""
+"""The background loop that proposes Lease commands for the workers that are connected to this node.
+
+A worker grants its stream *credit*: the number of executions that it is willing to receive. The loop proposes a Lease
+when a stream has unused credit and its queues have executions that it can run. The state machine then chooses the
+executions. The loop runs on the core thread.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -13,54 +18,62 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Leased, Result
 from raftsched.store.id_columns import pack_ids
 
-# Executions a command leases: beyond this a batch gains nothing and a worker's loss costs more.
+# The most executions in one Lease. A larger batch is no faster, and makes the loss of a worker cost more.
 LEASE_LIMIT = 2_000
-# A lease block becomes one message to the worker.
+# The most payload bytes in one Lease, since a lease reaches the worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
-# The most executions that a stream gets at once, whatever its credit: nobody else can run a worker's hoard.
+# A stream's unused credit counts only up to this number, because no other worker can run what one worker hoards.
 MAX_FREE_CREDIT = 10_000
-# The wait after a Lease that got nothing although something was ready: another node was quicker.
+# The wait after a Lease that got nothing although executions were ready, because another node was faster.
 EMPTY_WAIT_S = 0.005
-# The wait after a Lease that lost a rate's refill to another node. It doubles each time, up to the longest.
+# The wait after another node's Lease took the execution that a rate limit had just admitted. It doubles each time, up
+# to the maximum.
 REFILL_WAIT_S = 0.025
 REFILL_WAIT_MAX_S = 0.4
-# A node's own workers get first pick of the executions that its command made ready. If all nodes asked, every Lease but
-# one would be a log entry for nothing.
+# The node whose command made executions ready gets this head start on leasing them. If all nodes asked at once, every
+# Lease but one would be a wasted log entry.
 OTHERS_FIRST_S = 0.02
-# Other nodes ask at once if so many executions are ready.
+# The other nodes do not wait if at least this many executions are ready.
 ENOUGH_FOR_ALL = 1_000
-# Streams that may ask for something of a queue, or are reviewed, in one step. The others follow in the next.
+# The most streams for which one step proposes a Lease in a worker group, and the most that one step reviews.
 STREAMS_AT_ONCE = 200
-# How often the handlers of all streams are compared with the state, which other nodes' commands change too.
+# How often each stream is reviewed: its handlers are compared with the state, which other nodes' commands also change.
 REVIEW_EVERY_S = 1.0
 
-# Called on the core thread with a stream's lease.
+# Delivers a granted lease to its stream. It is called on the core thread.
 OnLeased = Callable[[Leased], None]
 
 
 @dataclass(slots=True)
 class _Stream:
+    """The lease loop's record of one worker stream.
+
+    Invariant: `promised` is the number of executions granted to the stream so far, plus `asked`.
+    """
+
     session: int
     queues: tuple[str, ...]
     on_leased: OnLeased
-    # The handlers of its Hello, until the state has them; and whether NameHandlers is under way.
+    # The handlers from the worker's Hello that the state may not have yet, and whether NameHandlers is in flight.
     unnamed: frozenset[str]
     is_naming: bool = False
-    # One for each of its queues; none while it waits for its handlers to be named, or is closed.
+    # The stream's group in each of its queues. Empty while its handlers are being registered, and after it closes.
     worker_groups: list["_WorkerGroup"] = field(default_factory=list)
+    # The worker's credit as a running total: how many executions it accepts from the start of the stream.
     credit_total: int = 0
-    # Sent, or asked for and not answered yet.
+    # The part of `credit_total` that is used up.
     promised: int = 0
-    # Asked for; 0: no Lease is under way.
+    # The limit of the Lease in flight, or 0 if there is none.
     asked: int = 0
-    # The queue that the next Lease takes from first.
+    # The round-robin cursor over `queues`: the index of the queue that the next Lease names first.
     first_queue: int = 0
-    # By queue: the time of the rate's next refill, as of the last Lease.
+    # By queue: when a rate limit was to refill, as of the last Lease. It shows afterwards whether another node won.
     refills_ms: dict[str, int | None] = field(default_factory=dict)
+    # The monotonic time before which no Lease is proposed, after one that came back empty.
     not_before_s: float = 0.0
-    # The most credit that the stream ever had free, which is its worker's capacity.
+    # The most unused credit that the stream has ever had, which estimates its worker's capacity.
     capacity: int = 0
-    # For the next Lease; 0 while the worker's line is full.
+    # The payload limit of the next Lease. It is 0 while the connection's bandwidth is used up (lease_pace.py).
     payload_bytes_limit: int = PAYLOAD_BYTES_LIMIT
 
     @property
@@ -70,36 +83,50 @@ class _Stream:
 
 @dataclass(slots=True)
 class _WorkerGroup:
-    """The streams that serve one queue with the same handlers. There may be ten thousand, so few are looked at."""
+    """This node's streams that serve one queue with the same handlers.
+
+    A group may have ten thousand streams, so a step visits only a few of those in `available`.
+
+    Invariant: `streams` counts the streams that list this group, and `asked` is the sum of their `asked`.
+    """
 
     queue: str
     handlers: HandlerSet
     streams: int = 0
-    # Streams that have room and no Lease under way; the last one served comes last.
+    # By stream id: the streams with unused credit, bandwidth and no Lease in flight. The last one served comes last.
     available: dict[int, _Stream] = field(default_factory=dict)
-    # Executions asked for by Lease commands in flight. A command that names several queues counts in full for each.
+    # The executions that the Leases in flight ask for. A Lease that names several queues counts in full for each.
     asked: int = 0
-    # The time from which this node asks for the leasable executions, if there are any.
+    # The monotonic time from which this node asks for the leasable executions; see OTHERS_FIRST_S. None if none was
+    # seen.
     ask_from_s: float | None = None
-    # While only a rate's next one can be leased: when it is asked for again, and after how long.
+    # While the group waits only for a rate limit: the earliest time of the next Lease, and the current backoff.
     refill_not_before_s: float = 0.0
     refill_wait_s: float = 0.0
 
 
 class LeaseLoop:
-    """One Lease under way per stream; credit that came in meanwhile goes into the next."""
+    """Proposes Leases for this node's streams. Worker streams post their calls to the core thread, which owns all
+    state.
+
+    Invariant: each stream has at most one Lease in flight. Credit that arrives meanwhile goes into the next one.
+    """
 
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
+        # The open streams, by stream id.
         self._streams: dict[int, _Stream] = {}
-        # By queue and handlers. The last crew served comes last, so that crews under one limit take turns.
+        # By queue and handlers; no group is empty. The last group served comes last, so that groups under a common
+        # limit are served round-robin.
         self._worker_groups: dict[str, dict[HandlerSet, _WorkerGroup]] = {}
-        # The queues that may have both something ready and a stream with room. Steps and entries look at no others.
+        # The queues that may have both a ready execution and an available stream, as an ordered set. `step` and
+        # `applied` skip all other queues.
         self._awake: dict[str, None] = {}
+        # The ids of the streams that the current review has yet to reach.
         self._unreviewed: deque[int] = deque()
-        # Executions this node's workers can hold: its weight when shards are shared out.
+        # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
         self._reviewed_s = clock.monotonic()
         self._reviewed_level = machine.level
@@ -112,19 +139,19 @@ class LeaseLoop:
         on_leased: OnLeased,
         handlers: frozenset[str] = frozenset(),
     ) -> None:
-        """Adds a stream, without credit yet. `handlers` are those of its Hello."""
+        """Adds a stream, which has no credit yet. `handlers` are the names from the worker's Hello."""
         stream = self._streams[stream_id] = _Stream(session, tuple(queues), on_leased, handlers)
         self._place(stream_id, stream)
 
     def close(self, stream_id: int) -> None:
-        """Forgets a stream. A lease that is still granted to it is given back when it arrives."""
+        """Removes a stream. If a Lease in flight still grants it executions, they are released at once."""
         stream = self._streams.pop(stream_id, None)
         if stream is not None:
             self.capacity -= stream.capacity
             self._leave_worker_groups(stream_id, stream)
 
     def credit(self, stream_id: int, total: int) -> None:
-        """The stream may have been sent `total` executions since it began."""
+        """Raises the stream's credit: the worker accepts `total` executions, counted from the start of the stream."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.credit_total = max(stream.credit_total, total)
@@ -134,28 +161,31 @@ class LeaseLoop:
             self._update_availability(stream_id, stream)
 
     def withdraw(self, stream_id: int, total: int) -> None:
-        """Lowers the stream's credit to `total`. A Lease that is under way is still delivered."""
+        """Lowers the stream's credit to `total`. A Lease that is in flight is still delivered."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.credit_total = min(stream.credit_total, total)
             self._update_availability(stream_id, stream)
 
     def limit_payloads(self, stream_id: int, free_bytes: int) -> None:
-        """Limits the payloads of the stream's next Lease. With no room, nothing is leased."""
+        """Sets the most payload bytes for the stream's next Lease. At 0, nothing is leased."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.payload_bytes_limit = min(free_bytes, PAYLOAD_BYTES_LIMIT)
             self._update_availability(stream_id, stream)
 
     def stop(self) -> None:
-        """Leases nothing more, for draining."""
+        """Withdraws the credit of all streams, when the node begins to drain."""
         self.capacity = 0
         for stream_id, stream in self._streams.items():
             stream.credit_total = stream.capacity = 0
             self._update_availability(stream_id, stream)
 
     def applied(self, *, own: bool) -> None:
-        """An entry has been applied. `own`: this node's commands may have made its executions ready."""
+        """Call it after each applied entry.
+
+        `own` is True if this node's commands may have made executions ready in it.
+        """
         now_s = self._clock.monotonic()
         for queue in self._awake_queues():
             for worker_group in self._worker_groups[queue].values():
@@ -167,13 +197,16 @@ class LeaseLoop:
                     worker_group.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
 
     def step(self) -> float | None:
-        """Proposes Leases for ready executions that nobody has asked for yet. Returns as FireLoop.step."""
+        """Proposes Leases for executions that no Lease in flight covers.
+
+        Returns the seconds until the next call, or None.
+        """
         self._review()
         ready = self._machine.ready_by_queue
         waits_s = [0.0] if self._unreviewed else []
         for queue in self._awake_queues():
             worker_groups = list(self._worker_groups[queue].values())
-            # Crews may have handlers in common: one execution is not asked for by all of them.
+            # Groups may have handlers in common. This count keeps them from all asking for the same execution.
             unclaimed = ready[queue] - sum(map(self._claimed, worker_groups))
             for worker_group in worker_groups:
                 if worker_group.available and unclaimed > 0:
@@ -183,9 +216,11 @@ class LeaseLoop:
         return min(waits_s, default=None)
 
     def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
-        """A call that asks for one execution before it is ready; None if no stream that can run it has room."""
+        """Returns a function that proposes a Lease of one execution, for head_start.py; None if no stream could take
+        it.
+        """
         if self._machine.has_suspects():
-            # A session may have to run empty for a suspect of another queue.
+            # A session may be reserved for a suspect, even one of another queue, and must then get no other work.
             return None
         for worker_group in self._worker_groups.get(queue, {}).values():
             if worker_group.available and worker_group.handlers.takes(handler, namespace):
@@ -193,7 +228,9 @@ class LeaseLoop:
         return None
 
     def _awake_queues(self) -> list[str]:
-        """Wakes the queues that have filled, and drops those with nothing to ask for. `_update_availability` wakes queues too."""
+        """Updates and returns `_awake`: adds the queues that became non-empty, and drops those without work
+        or credit.
+        """
         for queue in self._machine.take_filled_queues():
             for worker_group in self._worker_groups.get(queue, {}).values():
                 worker_group.ask_from_s = None
@@ -219,7 +256,7 @@ class LeaseLoop:
                 self._place(stream_id, self._streams[stream_id])
 
     def _place(self, stream_id: int, stream: _Stream) -> None:
-        """Puts an open stream into the crews of its session's handlers, once the state has those of its Hello."""
+        """Puts an open stream into its worker groups. If the state lacks its handlers, registers those first."""
         handlers = self._machine.handlers_of(stream.session)
         if stream.unnamed and self._machine.level >= levels.LEVEL_2:
             if handlers.all_but or not handlers.has_all(stream.unnamed):
@@ -252,7 +289,7 @@ class LeaseLoop:
         def on_result(_result: Result) -> None:
             if self._streams.get(stream_id) is stream:
                 self._place(stream_id, stream)
-            # The flag is cleared after `_place`, so that a failure is proposed again only by the next review.
+            # The flag is cleared after `_place`, so that a failed command is retried only by the next review.
             stream.is_naming = False
 
         if not stream.is_naming:
@@ -261,7 +298,7 @@ class LeaseLoop:
             self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
 
     def _claimed(self, worker_group: _WorkerGroup) -> int:
-        """How many executions the crew's Leases under way are likely to get."""
+        """Returns how many executions the group's Leases in flight are likely to get."""
         return (
             min(worker_group.asked, self._machine.leasable(worker_group.queue, worker_group.handlers))
             if worker_group.asked
@@ -269,14 +306,17 @@ class LeaseLoop:
         )
 
     def _ask(self, worker_group: _WorkerGroup, waits_s: list[float]) -> None:
-        """Proposes Leases for the executions that a crew can run. Adds to `waits_s` when to look again."""
+        """Proposes Leases for the executions that a group can run.
+
+        Appends to `waits_s` the seconds until it should retry.
+        """
         machine, now_s = self._machine, self._clock.monotonic()
         suspects = machine.suspects_for(worker_group.queue, worker_group.handlers)
         leasable = machine.leasable(worker_group.queue, worker_group.handlers) + suspects
         if leasable:
             wait_s = (worker_group.ask_from_s or 0.0) - now_s
         elif (refill_ms := machine.refill_ms(worker_group.queue, worker_group.handlers)) is not None:
-            # A rate's next execution is not known to be leasable before it is asked for.
+            # The executions stay throttled until a Lease finds the rate limit refilled, so one is asked for on trust.
             wait_s, leasable = self._refill_wait_s(worker_group, refill_ms), 1
         else:
             return
@@ -285,7 +325,7 @@ class LeaseLoop:
             return
         candidates = self._admitted(worker_group, waits_s) if machine.has_suspects() else worker_group.available.items()
         streams, asked = [*islice(candidates, STREAMS_AT_ONCE)], worker_group.asked
-        # The most room first; for a few executions the other streams need not ask too.
+        # The streams with the most credit go first, so that a few executions need only one Lease.
         for stream_id, stream in sorted(streams, key=lambda item: -item[1].free):
             if worker_group.asked >= leasable:
                 return
@@ -297,7 +337,7 @@ class LeaseLoop:
             waits_s.append(0.0)
 
     def _admitted(self, worker_group: _WorkerGroup, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
-        """The streams with room whose sessions get something now, by the rules for suspects."""
+        """Yields the available streams whose sessions may lease now, under the rules for suspects."""
         for stream_id, stream in worker_group.available.items():
             from_ms = self._machine.leasable_from_ms(stream.session, worker_group.queue)
             if from_ms and (wait_s := self._refill_wait_s(worker_group, from_ms)) > 0:
@@ -310,13 +350,18 @@ class LeaseLoop:
         return max(refill_s, worker_group.refill_not_before_s - self._clock.monotonic())
 
     def _note_asked(self, stream: _Stream, limit: int) -> None:
-        """The Lease under way of a stream asks for so many; 0: there is none."""
+        """Records the limit of the stream's Lease in flight, in the stream and its groups. 0 means that none is in
+        flight.
+        """
         for worker_group in stream.worker_groups:
             worker_group.asked += limit - stream.asked
         stream.asked = limit
 
     def _update_availability(self, stream_id: int, stream: _Stream) -> None:
-        """Call after each change of a stream's credit or queues."""
+        """Updates whether the stream is `available` in its groups.
+
+        Call it after each change to its credit or groups.
+        """
         is_available = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
         for worker_group in stream.worker_groups:
             if is_available:
@@ -333,7 +378,7 @@ class LeaseLoop:
         }
         stream.promised += limit
         self._update_availability(stream_id, stream)
-        # Queues come first in turn, or an endless backlog would leave nothing to the queues after it.
+        # The order of the queues rotates. Otherwise a permanent backlog in the first would starve the others.
         queues = stream.queues[stream.first_queue :] + stream.queues[: stream.first_queue]
         stream.first_queue = (stream.first_queue + 1) % len(queues)
         lease = command_pb2.Lease(
@@ -374,18 +419,18 @@ class LeaseLoop:
                 self._machine.refill_ms(worker_group.queue, worker_group.handlers),
             )
             if refill_ms is not None and asked_ms in (None, refill_ms):
-                # No other node was quicker: the replicated clock counts, and this node's clock is ahead of it.
+                # No other node took the execution. This node's clock is ahead of the replicated clock, which decides.
                 worker_group.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
             worker_group.refill_wait_s = min(2 * worker_group.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
             worker_group.refill_not_before_s = now_s + worker_group.refill_wait_s
 
     def release_undelivered(self, leased: Leased) -> None:
-        """Releases a block that reached nobody. If this is lost, the next heartbeat's list of leases does it."""
+        """Releases a lease that reached no worker. If the command is lost, the worker's next heartbeat releases it."""
         block = command_pb2.LeasedBlock(token=leased.token, executions=pack_ids(leased.executions))
         release = command_pb2.Release(blocks=[block])
         self._submit(command_pb2.Command(release=release), len(leased.executions), _ignore)
 
 
 def _ignore(_result: Result) -> None:
-    """A release is settled by the state machine; there is nobody left to tell."""
+    """Discards the result of a Release, since no caller waits for it."""

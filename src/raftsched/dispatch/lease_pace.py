@@ -1,7 +1,7 @@
-"""Fits the payloads on their way to a worker to the speed of its line. Runs on the core thread.
+"""Flow control for leases: limits the payload bytes in flight to a worker to what its bandwidth can carry.
 
-A batch that takes longer than the grant timeout is taken back before it arrives, and answers to heartbeats wait behind
-it. The worker's receipts show how much its line carries.
+A batch that takes longer than the grant timeout is revoked before it arrives, and heartbeat responses queue behind it.
+The worker sends receipts for batches, from which the bandwidth is estimated. It runs on the core thread.
 """
 
 from collections import deque
@@ -11,39 +11,47 @@ from raftsched.state.results import Leased
 from raftsched.state.rules.dependencies import upstreams
 
 SMALLEST_ALLOWANCE_BYTES = 32 * 1024
-# Below the smallest allowance, so that a stream without room always has a receipt coming.
+# This is below the smallest allowance, so a stream whose allowance is used up always has a receipt coming.
 RECEIPT_EVERY_BYTES = SMALLEST_ALLOWANCE_BYTES // 2
-# Everything under way should arrive within this share of the heartbeat interval.
+# All bytes in flight should arrive within this fraction of the heartbeat interval.
 _BUDGET_FRACTION = 0.3
-# The allowance grows to at most this many times an amount that has arrived in time.
+# One receipt raises the allowance to at most this multiple of the bytes that it confirms.
 _GROWTH = 4
 
 
 class _Awaited(NamedTuple):
+    """A batch for which a receipt was requested."""
+
     token: int
     sent_s: float
-    # The stream's totals just after the batch was sent.
+    # The stream's running totals just after the batch was sent.
     sent_bytes: int
     received_bytes: int
 
 
 class LeasePace:
-    """Belongs to one stream."""
+    """The send window of one worker stream, in payload bytes.
+
+    Invariant: `_received_bytes` <= `_sent_bytes`, and the allowance is at least SMALLEST_ALLOWANCE_BYTES.
+    """
 
     def __init__(self, heartbeat_interval_s: float) -> None:
         self._budget_s = heartbeat_interval_s * _BUDGET_FRACTION
+        # The most bytes that may be in flight. Each receipt adjusts it, and only a late one lowers it.
         self._allowance_bytes = SMALLEST_ALLOWANCE_BYTES
+        # The running totals of bytes sent, and of bytes that receipts have confirmed.
         self._sent_bytes = 0
         self._received_bytes = 0
+        # The batches whose receipts are outstanding, oldest first.
         self._awaited: deque[_Awaited] = deque()
 
     @property
     def free_bytes(self) -> int:
-        """The limit for the next batch. At 0 the stream waits for a receipt."""
+        """The payload limit for the next batch. At 0, the stream waits for a receipt."""
         return max(0, self._allowance_bytes - self._sent_bytes + self._received_bytes)
 
     def sent(self, leased: Leased, now_s: float) -> bool:
-        """Counts a batch, and returns whether it needs a receipt."""
+        """Counts a batch as sent, and returns whether to request a receipt for it."""
         self._sent_bytes += sum(map(len, leased.payloads))
         self._sent_bytes += upstreams.BYTES_EACH * sum(len(found) for _, found in leased.upstreams)
         covered_bytes = self._awaited[-1].sent_bytes if self._awaited else self._received_bytes
@@ -53,7 +61,7 @@ class LeasePace:
         return True
 
     def received(self, token: int, now_s: float) -> None:
-        """The batch with this token has arrived, and so have all before it."""
+        """Handles a receipt: the batch with this token has arrived, and so have all earlier ones."""
         while self._awaited and self._awaited[0].token <= token:
             batch = self._awaited.popleft()
             self._received_bytes = batch.sent_bytes

@@ -1,4 +1,8 @@
-"""Counts the ticks that an outage has made too old to replicate. It works in slices: years take seconds."""
+"""Counts the cron ticks that passed during a long outage, so that the leader need not replicate them all.
+
+A job catches up with at most CATCH_UP_MAX ticks, so older ones need only be counted, to be recorded as skipped.
+Counting years of ticks takes seconds, so tick_loop.py does it in slices.
+"""
 
 from collections import deque
 from collections.abc import Iterator
@@ -11,17 +15,20 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import BATCH_LOOKS
 from raftsched.model.zones import ZoneData
 
-# Ticks evaluated at a time: some 10 ms of the core thread.
+# The most ticks to evaluate in one slice, which takes about 10 ms of the core thread.
 SLICE = 4_000
-# Schedules that are counted at a time.
+# The most schedules that are being counted at a time.
 AT_ONCE = 4
-# Finished counts that are kept in memory: their schedules may have been removed since.
+# The most finished counts to remember. The bound is needed because their schedules may have been removed since.
 REMEMBERED = 100_000
 
 
 @dataclass(frozen=True, slots=True)
 class Jump:
-    """The table goes on after this tick; so many up to it are left out."""
+    """The tick table continues with the ticks after `after_ms`.
+
+    It omits `omitted` ticks, up to and including that time.
+    """
 
     after_ms: int
     omitted: int
@@ -29,30 +36,36 @@ class Jump:
 
 @dataclass(slots=True)
 class _Count:
+    """The progress of counting one schedule's ticks after `after_ms`, up to `until_ms`."""
+
     after_ms: int
     until_ms: int
     schedule: CronSchedule
     search: TickSearch
     ticks: Iterator[int]
     counted: int = 0
-    # The newest ticks, one more than a job may catch up with.
+    # The newest ticks counted: as many as a job may catch up with, and the one before them.
     newest_ms: deque[int] = field(default_factory=lambda: deque(maxlen=CATCH_UP_MAX + 1))
 
 
 class PassedTicks:
-    """One per leader; it may forget everything at any time."""
+    """The counts in progress. The tick loop owns it on the core thread. It is only a cache, and may be discarded."""
 
     def __init__(self) -> None:
+        # By schedule id. Invariant: it has at most AT_ONCE entries.
         self._counts: dict[int, _Count] = {}
-        # The schedules that were asked for since the last step.
+        # The schedules for which `jump` has needed a count since `begin_step` last cleared this set.
         self._asked: set[int] = set()
-        # Times that were looked at since the last step.
+        # The number of candidate times examined in this step, which the tick loop charges to its budget.
         self.looks = 0
-        # Schedules whose ticks up to this time, in milliseconds, are few enough to be replicated all.
+        # By schedule id: the time up to which it has been counted. The ticks still missing up to then are all
+        # replicated.
         self._few_until_ms: dict[int, int] = {}
 
     def begin_step(self, *, has_asked_for_all: bool = True) -> None:
-        """Forgets the schedules not asked for since the last call, unless that step did not reach them all."""
+        """Drops the counts that were not asked for in the last step, unless that step ended before reaching all
+        schedules.
+        """
         if has_asked_for_all:
             self._counts = {number: count for number, count in self._counts.items() if number in self._asked}
             self._asked = set()
@@ -61,7 +74,10 @@ class PassedTicks:
     def jump(
         self, schedule_id: int, schedule: CronSchedule, after_ms: int, now_ms: int, zones: ZoneData
     ) -> Jump | None:
-        """The jump for a table that ends with `after_ms`; None while its ticks are being counted: ask again."""
+        """Returns where a table that ends at `after_ms` continues.
+
+        None means that counting is unfinished: call again.
+        """
         none = Jump(after_ms, 0)
         if now_ms - after_ms <= CATCH_UP_MAX * SECOND_MS or after_ms <= 0:
             self._counts.pop(schedule_id, None)
@@ -91,7 +107,7 @@ class PassedTicks:
 
 
 def _count_some(count: _Count) -> bool:
-    """Whether that was the last of them."""
+    """Counts one slice of ticks, and returns whether the count is complete."""
     evaluated, looks_end = 0, count.search.looked_at + BATCH_LOOKS
     for evaluated, tick_s in enumerate(islice(count.ticks, SLICE), 1):  # noqa: B007 (used after the loop)
         if tick_s * SECOND_MS > count.until_ms:
@@ -99,6 +115,6 @@ def _count_some(count: _Count) -> bool:
         count.counted += 1
         count.newest_ms.append(tick_s * SECOND_MS)
         if count.search.looked_at >= looks_end:
-            # Exclusions leave a tick here and there.
+            # Exclusions can make ticks so sparse that the search for a few of them uses up the slice's budget.
             return False
     return evaluated < SLICE

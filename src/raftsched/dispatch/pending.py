@@ -1,7 +1,7 @@
-"""This node's commands that are under way: who waits for each, when to propose it again, when to give up.
+"""Tracks the commands that this node has proposed until their results arrive, with retries and deadlines.
 
-Every command is idempotent, so a command without a result is simply proposed again under the same request number
-until its deadline. Runs on the core thread.
+Every command is idempotent, so a command without a result is simply proposed again, under the same request number,
+until its deadline. It runs on the core thread.
 """
 
 import heapq
@@ -12,9 +12,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NoQuorum, OutcomeUnknown, RaftschedError, TooManyRequests
 from raftsched.state.results import Rejected, Result
 
-# Waiters each hold a serialized command, so this bounds memory; a client is told to come back later.
+# Each waiter keeps a serialized command, so this bounds memory. Further commands fail with TooManyRequests.
 MAX_PENDING = 20_000
-# Longer than an entry takes under load, shorter than an election: a lost forward is noticed before users are.
+# Longer than an entry takes under load, and shorter than an election. A command that was lost on its way to the leader
+# is thus retried before users notice.
 REPROPOSE_AFTER_S = 1.0
 
 OnResult = Callable[[Result], None]
@@ -23,6 +24,12 @@ Propose = Callable[[bytes, int], None]
 
 @dataclass(slots=True)
 class _Waiter:
+    """One pending command: its serialized form, its number of operations, and its callback.
+
+    `deadline_s` and `retry_s` are monotonic times. `proposed` is True once the replica has accepted the command. From
+    then on it may be applied, even if no result ever arrives.
+    """
+
     data: bytes
     ops: int
     on_result: OnResult
@@ -32,17 +39,24 @@ class _Waiter:
 
 
 class PendingTable:
-    """Requests from `first_request` on; a node that restarts must start away from all it used before."""
+    """The pending commands, by request number. It is used only on the core thread.
+
+    Requests are numbered from `first_request`. A restarted node must choose it far from every number that it used
+    before.
+
+    Invariants: each waiter's callback is called exactly once, and each waiter has at least one item in `_alarms`.
+    """
 
     def __init__(self, *, node_id: int, first_request: int, propose: Propose) -> None:
         self._node_id = node_id
         self._first_request = first_request
         self._next_request = first_request
         self._propose = propose
-        # How often the replica has taken a command.
+        # How many proposals the replica has accepted, including retries.
         self.proposals = 0
         self._waiters: dict[int, _Waiter] = {}
-        # (time, request): the earlier of a waiter's retry and deadline. Entries of finished waiters stay until first.
+        # A min-heap of (time, request), with the earlier of each waiter's retry and deadline. The items of finished
+        # waiters are dropped when they reach the top.
         self._alarms: list[tuple[float, int]] = []
 
     def __len__(self) -> int:
@@ -51,9 +65,10 @@ class PendingTable:
     def submit(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, now_s: float, timeout_s: float
     ) -> None:
-        """Proposes `command` and calls `on_result` once, with its result or `Rejected`.
+        """Proposes `command`, and calls `on_result` once with its result or with `Rejected`.
 
-        `now_s` is the monotonic clock. Rejected at once when the table is full or the replica refuses the command.
+        `ops` is the command's size in operations, for batching. `now_s` is the monotonic clock. The command is rejected
+        at once if the table is full or the replica refuses it.
         """
         if len(self._waiters) >= MAX_PENDING:
             on_result(Rejected(TooManyRequests()))
@@ -67,7 +82,7 @@ class PendingTable:
         self._try_propose(request, waiter, now_s)
 
     def resolve(self, request: int, result: Result) -> bool:
-        """Hands the result over; False when nobody waits for it (any more)."""
+        """Passes a result to its waiter. Returns False if there is no such waiter, or none any more."""
         waiter = self._waiters.pop(request, None)
         if waiter is None:
             return False
@@ -75,11 +90,14 @@ class PendingTable:
         return True
 
     def is_of_this_process(self, request: int) -> bool:
-        """False for a request that this node made before it restarted."""
+        """Whether this process numbered the request, rather than this node before a restart."""
         return self._first_request <= request < self._next_request
 
     def step(self, now_s: float) -> float | None:
-        """Proposes unanswered commands again, and gives up overdue ones. Returns the next call's monotonic time."""
+        """Retries commands without a result, and fails overdue ones.
+
+        Returns the monotonic time of the next call, or None.
+        """
         while self._alarms:
             alarm_s, request = self._alarms[0]
             waiter = self._waiters.get(request)
@@ -96,12 +114,15 @@ class PendingTable:
         return None
 
     def propose_all_again(self, now_s: float) -> None:
-        """Proposes to a new leader, at once, the commands that were on their way to the old one."""
+        """Proposes every pending command again.
+
+        Call it when the leader changes, as the old one may have dropped them.
+        """
         for request, waiter in list(self._waiters.items()):
             self._try_propose(request, waiter, now_s)
 
     def fail_all(self, error: RaftschedError) -> None:
-        """Answers every waiter, when the node stops: with `error` where nothing was proposed, else nobody knows."""
+        """Fails every waiter at shutdown: with `error` if its command was never proposed, else with OutcomeUnknown."""
         for request, waiter in list(self._waiters.items()):
             self.resolve(request, Rejected(OutcomeUnknown() if waiter.proposed else error))
 
@@ -111,7 +132,8 @@ class PendingTable:
             waiter.proposed = True
             self.proposals += 1
         except RaftschedError as error:
-            # A command that is too large, say, will never be taken; one that was taken before may be again.
+            # A command that was never accepted fails now; it may be too large, for example. One that was accepted
+            # before may still be applied, so it keeps waiting.
             if not waiter.proposed:
                 self.resolve(request, Rejected(error))
                 return

@@ -1,4 +1,7 @@
-"""The interface of pumps and worker streams to their node; node/core.py provides it."""
+"""The interfaces through which the background loops reach their node.
+
+The node provides them, and tests replace them.
+"""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
@@ -12,7 +15,10 @@ OnResult = Callable[[Result], None]
 
 
 class MachineViews(Protocol):
-    """The parts of state.machine.Machine that pumps read. Values are as of `applied_index`."""
+    """The parts of state.machine.Machine that the loops read, and which documents them.
+
+    Values are as of `applied_index`.
+    """
 
     applied_index: int
     now_ms: int
@@ -23,17 +29,17 @@ class MachineViews(Protocol):
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
     def scan_due(self, start: bytes, until_ms: int, limit: int) -> DueLanes:
-        """The due rows of one shard from the key `start` on, up to that time, and the lanes that they belong to."""
+        """Returns up to `limit` due rows of one shard, from the key `start` up to `until_ms`, with their lanes."""
 
     def ready_in(self, lane: bytes) -> int:
-        """Executions that are ready in a lane."""
+        """Returns the number of ready executions in a lane."""
 
     @property
     def has_full_lane(self) -> bool:
-        """Whether very many are ready in some lane."""
+        """Whether any lane has at least `lanes.FULL` ready executions."""
 
     def take_filled_queues(self) -> Collection[str]:
-        """The queues that have gone from empty to ready since the last call."""
+        """Returns the queues that became non-empty since the last call."""
 
     def worker_groups_of(self, queue: str) -> Sequence[HandlerSet]: ...
 
@@ -48,16 +54,16 @@ class MachineViews(Protocol):
     def leasable_from_ms(self, session: int, queue: str) -> int | None: ...
 
     def is_shared(self, queue: str) -> bool:
-        """Whether it ever had jobs of more than one lane."""
+        """Whether the queue may have had jobs of more than one lane."""
 
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
-        """When a rate that holds executions of the queue back lets the next one through; None: none does."""
+        """Returns when the next rate limit that throttles a part of the queue refills, or None if there is none."""
 
     def next_deadline_ms(self) -> int | None: ...
 
 
 class Submit(Protocol):
-    """Proposes a command from the core thread and calls back there, once, with its result."""
+    """Proposes a command of `ops` operations from the core thread, and calls `on_result` once on that thread."""
 
     def __call__(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0
@@ -65,7 +71,7 @@ class Submit(Protocol):
 
 
 class Clock(Protocol):
-    """The node's clocks, injected so that a simulator can own time."""
+    """The node's clocks. They are injected so that the simulator can control time."""
 
     def wall_ms(self) -> int: ...
 

@@ -1,7 +1,8 @@
-"""The leader's pump for retention: proposes Reclaim, at a pace that leaves room for dispatch.
+"""The leader's background loop for retention: proposes Reclaim, slowly enough not to delay other work.
 
-A pass over everything is proposed step by step, and only when a look at the oldest of everything says that it would
-find something. Too many dead letters, which are never removed, are told once in the log. Runs on the core thread.
+A pass over all tables takes many Reclaim steps, and begins only when the oldest rows show that something has expired.
+Retention never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs
+on the core thread.
 """
 
 import logging
@@ -15,22 +16,22 @@ from raftsched.store.meta.meta_rows import StateRow
 
 logger = logging.getLogger(__name__)
 
-# Rows a step looks at: it applies in a few milliseconds.
+# The most rows that one step scans, so that it applies in a few milliseconds.
 LIMIT = 1_000
-# Between two steps of a pass: sooner when the last one removed something.
+# The pauses between two steps of a pass, after a step that removed rows and after one that did not.
 REMOVING_WAIT_S = 0.05
 SCANNING_WAIT_S = 0.25
-# The pause halves, down to this, each time that a step removes so much. Ten thousand one-offs a second and their
-# request_ids are twenty thousand rows, and rows that expire faster than they go would fill the disk. The rest of a step
-# is for the rows that a pass only looks at.
+# Each step that removes more than this halves the pause, down to LEAST_WAIT_S. Ten thousand one-offs a second with
+# their request ids are twenty thousand rows, which would fill the disk if removal fell behind. The threshold is only
+# half a step, because a pass also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
-# Between two passes: twice as long each time that one has removed nothing.
+# The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
 PASS_WAIT_S = 10.0
-# The wait after a look that found nothing.
+# The pause after a check that found nothing expired.
 IDLE_WAIT_S = 2.0
 LONGEST_PASS_WAIT_S = 320.0
-# The wait after a step without a result.
+# The pause after a step that failed.
 FAILED_WAIT_S = 1.0
 
 
@@ -42,7 +43,7 @@ class ReclaimViews(MachineViews, Protocol):
 
 
 class ReclaimLoop:
-    """Stepped while this node leads."""
+    """Paces the Reclaim commands, one in flight at a time. `LeaderDuties` calls `step` while this node leads."""
 
     def __init__(self, *, machine: ReclaimViews, submit: Submit, clock: Clock, settings: RetentionSettings) -> None:
         self._machine = machine
@@ -50,14 +51,20 @@ class ReclaimLoop:
         self._clock = clock
         self._settings = settings
         self._in_flight = False
+        # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
+        # The current pause after a step that removed rows, and below, the current pause between passes.
         self._removing_wait_s = REMOVING_WAIT_S
         self._pass_wait_s = PASS_WAIT_S
         self._removed_in_pass = 0
+        # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
         self._is_over_quota = False
 
     def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is time. Returns as FireLoop.step."""
+        """Proposes the next step if it is due.
+
+        Returns the seconds until the next call, or None to wait for the result.
+        """
         self._watch_dead_letters()
         if self._in_flight:
             return None
@@ -94,7 +101,7 @@ class ReclaimLoop:
             return self._removing_wait_s if result.removed else SCANNING_WAIT_S
         if self._removed_in_pass:
             self._pass_wait_s = PASS_WAIT_S
-            logger.info("removed what need not be kept", extra={"rows": self._removed_in_pass})
+            logger.info("retention removed expired rows", extra={"rows": self._removed_in_pass})
         else:
             self._pass_wait_s = min(2 * self._pass_wait_s, LONGEST_PASS_WAIT_S)
         self._removed_in_pass = 0
@@ -105,7 +112,7 @@ class ReclaimLoop:
         is_over = 0 < quota < self._machine.counters.dead_letters
         if is_over and not self._is_over_quota:
             logger.warning(
-                "%d dead letters, and none is ever dropped: replay them or delete their jobs",
+                "%d dead letters exceed the quota, and retention never removes them: replay them or delete their jobs",
                 self._machine.counters.dead_letters,
                 extra={"dead_letters": self._machine.counters.dead_letters, "quota": quota},
             )

@@ -1,14 +1,18 @@
-"""Deals shards to nodes in proportion to the credit of their workers, moving as few shards as possible."""
+"""Assigns the shards of the due index to nodes, in proportion to their workers' credit.
+
+The owner of a shard fires its due jobs, and its workers get the first chance to lease them. The leader
+(leader_duties.py) recomputes the assignment regularly, and moves as few shards as possible.
+"""
 
 from collections.abc import Mapping, Sequence
 
 
 def assign_shards(owners: Sequence[int], credits_by_node: Mapping[int, int]) -> tuple[int, ...]:
-    """New owners for all shards.
+    """Returns the new owner of each shard.
 
-    `owners` are the present ones (0: none), `credits_by_node` the workers' credit at every node that is alive. A node
-    without workers gets no shard while another has some; when nobody has any, all live nodes share. With no live node
-    the owners stay. Shards move only off nodes that have more than their due or are not alive.
+    `owners` has the current owners, with 0 for none. `credits_by_node` has the workers' credit at every live node. A
+    node without workers gets no shard while another node has workers; if none has, all live nodes get equal parts.
+    Without a live node, the owners stay. A shard moves only if its owner is dead or has more than its quota.
     """
     if not credits_by_node:
         return tuple(owners)
@@ -28,11 +32,12 @@ def assign_shards(owners: Sequence[int], credits_by_node: Mapping[int, int]) -> 
 
 
 def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mapping[int, int]) -> bool:
-    """Whether `wanted` is worth a command: an owner is gone or is to have none, or an eighth of the shards would move.
+    """Whether to propose `wanted`: an owner is dead or is to lose all its shards, or an eighth of the shards would
+    move.
 
-    Credits move all the time; moving shards after each of them would cost more than it evens out.
+    Credits change constantly, and following every change would cost more than the better balance gains.
     """
-    # An owner is gone, or it drains and fires nothing.
+    # Such an owner is dead or draining, so its shards would not be fired.
     if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):
         return True
     moved = sum(1 for old, new in zip(owners, wanted, strict=True) if old != new)
@@ -40,7 +45,7 @@ def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mappi
 
 
 def _quotas(shards: int, credits_by_node: Mapping[int, int]) -> dict[int, int]:
-    """Shards per node by largest remainder; ties go to the lower node id."""
+    """Returns the number of shards for each node, by the largest remainder method. Ties go to the lower node id."""
     total = sum(credits_by_node.values())
     weights = dict(credits_by_node) if total else dict.fromkeys(credits_by_node, 1)
     total = total or len(weights)

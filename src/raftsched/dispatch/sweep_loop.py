@@ -1,7 +1,7 @@
-"""Proposes Sweep on the leader, so that unused profiles, schedules and names go. Runs on the core thread.
+"""The leader's background loop that proposes Sweep, which removes unused profiles, schedules and names.
 
-A sweep may have to look at every job and execution. The pause after it therefore grows with the steps that found
-nothing, and shrinks with the steps that removed something.
+A sweep may have to scan every job and execution. The pause after it therefore grows with the number of steps that
+removed nothing, and shrinks with those that removed something. The loop runs on the core thread.
 """
 
 import logging
@@ -13,16 +13,16 @@ from raftsched.state.results import Reclaimed, Result
 
 logger = logging.getLogger(__name__)
 
-# The work of one step, which applies in a few milliseconds.
+# The work limit of one step, so that it applies in a few milliseconds.
 LIMIT = 4_000
-# The pauses between the steps of a sweep.
+# The pauses between the steps of a sweep: after a step that removed nothing, removed something, or failed.
 SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
-# The pause after a sweep: at least this, and twenty times as long as it searched in vain.
+# The pause after a sweep is at least LEAST_PAUSE_S, and about twenty times as long as its fruitless steps took.
 LEAST_PAUSE_S = 10.0
 PAUSE_PER_FRUITLESS_STEP_S = 20 * SCANNING_WAIT_S
-# A step that removes something makes up for so many that do not.
+# One step that removes something offsets this many fruitless steps.
 FRUITLESS_STEPS_PER_REMOVAL = 10
 
 
@@ -31,19 +31,27 @@ class SweepViews(Protocol):
 
 
 class SweepLoop:
-    """Stepped at least once a second while this node leads."""
+    """Paces the Sweep commands, one in flight at a time.
+
+    `step` is called at least once a second while this node leads.
+    """
 
     def __init__(self, *, machine: SweepViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
         self._submit = submit
         self._clock = clock
         self._in_flight = False
+        # The monotonic time at which the current pause ends.
         self._not_before_s = clock.monotonic() + LEAST_PAUSE_S
+        # The current sweep's fruitless steps, less those that were offset, and below, the rows that it has removed.
         self._fruitless_steps = 0
         self._removed = 0
 
     def step(self, now_s: float) -> float | None:
-        """Proposes the next step if it is time. Returns as FireLoop.step."""
+        """Proposes the next step if it is due.
+
+        Returns the seconds until the current pause ends, or None outside a pause.
+        """
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         if not self._in_flight and self._machine.sweep_is_due():

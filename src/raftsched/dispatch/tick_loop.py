@@ -1,4 +1,9 @@
-"""Keeps the tick tables filled and up to date: only the leader evaluates schedules, for all nodes."""
+"""The leader's background loop that computes the coming ticks of cron schedules, and replicates them.
+
+Each schedule has a *tick table* in the state (state/memory/ticks.py). The loop proposes ExtendTicks when a table is
+running out, and ReplaceTicks when a calendar or the tz database has changed. Only the leader evaluates schedules, so
+all nodes use the same ticks. The loop runs on the core thread.
+"""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -17,26 +22,28 @@ from raftsched.store.meta.rewind_rows import RewindRow
 
 logger = logging.getLogger(__name__)
 
-# Schedules worked on at a time: evaluating one costs some ms of the core thread...
+# The most schedules with a command in flight. Evaluating one usually takes a few milliseconds of the core thread.
 AT_ONCE = 8
-# ...but a tenth of a second where exclusions meet a calendar that moves ticks. Once so many times were looked at, the
-# others wait for the next step: a leader sends no heartbeats within one.
+# One evaluation can take 100 ms if exclusions combine with a calendar that moves ticks. A step therefore ends once it
+# has examined this many candidate times, because the leader sends no heartbeats during a step.
 CANDIDATES_PER_STEP = 10_000
-# Schedules looked at in one step, of a hundred thousand that may run short together: some 5 ms of the core thread. Many
-# more than are worked on, since some may have passed ticks to be counted first, in their turn.
+# The most schedules that one step reads, which takes about 5 ms; a hundred thousand may run out together. It is far
+# more than AT_ONCE, because some must wait until their passed ticks are counted (passed_ticks.py).
 SCHEDULES_PER_STEP = 500
-# Ticks that are replaced are at least so far away, so that all jobs that wait for one are found before.
+# Only ticks at least this far in the future are replaced, so that the jobs waiting for them can be found in time.
 REPLACE_MARGIN_MS = 60_000
-# The least number of jobs looked at in a millisecond, and the longest time for replacing one schedule's ticks.
+# The margin grows with these worst cases: the jobs scanned per millisecond, and the time to replace one table.
 JOBS_PER_MS = 20
 REPLACE_EACH_MS = 50
-# How long until a long search for a tick, which was in vain, is taken up again.
+# The time after which a search that found no tick is resumed.
 SEARCH_AGAIN_S = 60.0
 FORGET_SEARCH_AFTER_S = 3_600.0
 
 
 class ScheduleNeed(Protocol):
-    """A schedule whose tick table runs short, or is out of date."""
+    """A schedule whose tick table is running out or is outdated; see the class of this name in
+    state/memory/ticks.py.
+    """
 
     @property
     def schedule_id(self) -> int: ...
@@ -66,7 +73,10 @@ class TickViews(MachineViews, Protocol):
 
 
 class TickLoop:
-    """`on_result` is called when there may be more to do at once. `zones`: by whose rules clocks change."""
+    """Extends and replaces tick tables. `LeaderDuties` calls `step` while this node leads.
+
+    `on_result` is called when another step may have work at once. `zones` is this node's tz database.
+    """
 
     def __init__(
         self,
@@ -82,26 +92,29 @@ class TickLoop:
         self._clock = clock
         self._on_result = on_result
         self._zones = zones
+        # The schedules with a command in flight. Invariant: there are at most AT_ONCE.
         self._in_flight: set[int] = set()
-        # For each search that found no tick: how far it came, and when the next may begin.
+        # By schedule whose last search found no tick: the time that it reached, and the monotonic time of the next
+        # search.
         self._searched: dict[int, tuple[int, float]] = {}
         self._passed = PassedTicks()
+        # The number of rewinds of the replicated clock, as last seen.
         self._clock_epoch = 0
-        # Times that were looked at in this step, beside those that were counted.
+        # The candidate times examined in this step, apart from those that `_passed` has examined.
         self._candidates = 0
 
     def step(self) -> None:
-        """Proposes ticks for the schedules that need some; the rest waits until these are through."""
+        """Proposes ticks for some of the schedules that need them. The others wait for a later step."""
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         if self._clock_epoch != self._machine.rewind.epoch:
-            # Searches and counts went by a clock that has been set back.
+            # The clock has been rewound, so the saved searches and counts refer to wrong times.
             self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
         self._candidates = 0
-        # A schedule that is still in use would have been tried again long ago.
+        # Old searches are dropped: if their schedules were still in use, they would have been retried long ago.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
-        # More schedules are fetched than can be worked on, since some may have to wait.
+        # The limits are raised by the number of saved searches, since those schedules may be skipped.
         for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_PER_STEP + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):
@@ -116,7 +129,7 @@ class TickLoop:
         try:
             self._work_on(need, now_ms)
         except InvalidField as error:
-            # The node that took the schedule may know a zone that this node's tz database lacks.
+            # The node that accepted the schedule may know a time zone that this node's tz database lacks.
             self._searched[need.schedule_id] = (0, self._clock.monotonic() + SEARCH_AGAIN_S)
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 
@@ -129,7 +142,7 @@ class TickLoop:
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
         rules = tick_rules(schedule, version, self._zones)
         before = meta_rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
-        # A rewind may leave a table empty.
+        # A clock rewind may leave a table empty.
         after_ms = need.last_tick_ms or self._machine.rewind.to_ms
         is_outdated = before != need.rules
         if is_outdated:
@@ -155,7 +168,10 @@ class TickLoop:
         self._propose(need.schedule_id, batch, command)
 
     def _margin_ms(self) -> int:
-        """The search for jobs begins anew with each schedule, and has to be through when the first tick changes."""
+        """Returns how far in the future the first replaced tick must be.
+
+        Each replacement restarts the scan for jobs that wait for a changed tick, and that scan must finish before then.
+        """
         schedules = self._machine.outdated_schedules(self._zones.version)
         return REPLACE_MARGIN_MS + self._machine.count_jobs() // JOBS_PER_MS + schedules * REPLACE_EACH_MS
 

@@ -1,4 +1,11 @@
-"""The worker streams connected to this node, by session. Lives on the asyncio loop."""
+"""The registry of the worker streams that are connected to this node, by session.
+
+It notifies workers when their leases or sessions end. It also carries out the cancel of a leased execution: it sends
+the worker a *question*, a numbered request to drop the execution, and the worker responds whether the handler had
+begun. If the worker is connected to another node, question and response are relayed through the Raft log.
+
+It is used only on the event loop.
+"""
 
 import asyncio
 import itertools
@@ -13,15 +20,15 @@ from raftsched.v1 import worker_pb2
 
 execution_log = logging.getLogger("raftsched.execution")
 
-# A question goes over the stream that carried the lease, where it cannot overtake the lease. After this share of its
-# time it goes over the other streams too, since that one may be gone.
+# A question first goes over the *carrier*, the stream that delivered the lease, where it cannot overtake the lease.
+# After this fraction of the timeout it also goes over the session's other streams, since the carrier may be dead.
 CARRIER_ONLY_FRACTION = 0.25
-# The oldest questions without an answer are forgotten beyond this number.
+# A question that has no response is forgotten after this many newer ones.
 MAX_OPEN_QUESTIONS = 20_000
 
 
 class LeasedExecution(NamedTuple):
-    """An execution under one lease."""
+    """Identifies an execution under one particular lease."""
 
     session: int
     execution: int
@@ -29,7 +36,7 @@ class LeasedExecution(NamedTuple):
 
 
 class ConnectedStream(Protocol):
-    """The hub's view of a worker's stream; `send` never waits."""
+    """The hub's interface to a worker stream. `send` never blocks."""
 
     session: int
 
@@ -41,15 +48,16 @@ class ConnectedStream(Protocol):
 
 
 class WorkerHub:
-    """Finds the streams of a session; asks workers and waits for their answers."""
+    """Finds the streams of a session, sends cancel questions over them, and waits for the responses."""
 
     def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
-        """`relay` has `cancel_relayed` called on the hubs of all nodes, or returns False if it cannot."""
+        """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
         self._relay = relay
+        # By session: its streams to this node, oldest first. Invariant: no list is empty.
         self._streams: dict[int, list[ConnectedStream]] = defaultdict(list)
-        # The subject of each open question, and whether its answer is relayed.
+        # By number of an open question: its execution, and whether the response must be relayed to the other nodes.
         self._questions: dict[int, tuple[LeasedExecution, bool]] = {}
-        # The cancels that wait on this node.
+        # The futures of the `ask_to_drop` calls in progress on this node. Each call removes its own.
         self._waiting: dict[LeasedExecution, list[asyncio.Future[bool]]] = {}
         self._next_question = itertools.count(1)
 
@@ -68,7 +76,7 @@ class WorkerHub:
         return sum(len(streams) for streams in self._streams.values())
 
     def lease_ended(self, ended: LeaseEnded) -> None:
-        """Tells the worker, if it is connected here, that these executions are not its own any more."""
+        """Notifies the worker, if it is connected to this node, that it has lost the lease on these executions."""
         execution_log.info(
             "lease ended",
             extra={
@@ -78,25 +86,29 @@ class WorkerHub:
                 "reason": worker_pb2.CancelReason.Name(ended.reason),
             },
         )
-        # The newest stream: an older one may have been given up behind a firewall.
+        # Only the newest stream is used, because a firewall may have silently dropped an older one.
         for stream in self._streams.get(ended.session, [])[-1:]:
             for execution in ended.executions:
                 stream.send(cancel_message(execution, ended.token, ended.reason))
 
     def session_ended(self, session: int, reason: str) -> None:
-        """Ends every stream of a session that is over."""
+        """Sends SessionLost on every stream of a session that has ended, and closes them."""
         for stream in list(self._streams.get(session, [])):
             stream.send(worker_pb2.ServerMessage(session_lost=worker_pb2.SessionLost(reason=reason)))
             stream.end()
 
     def drain(self) -> None:
-        """Tells every worker to expect no more from this node."""
+        """Notifies every worker that this node is draining, and will send no more leases."""
         for streams in self._streams.values():
             for stream in streams:
                 stream.send(worker_pb2.ServerMessage(drain=worker_pb2.Drain()))
 
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        """Asks the worker to drop an execution. True: dropped unbegun; False: it has begun; None: no answer."""
+        """Asks the worker to drop a leased execution.
+
+        Returns True if it was dropped before its handler began, False if the handler has begun, and None without a
+        response.
+        """
         leased = LeasedExecution(session, execution, token)
         response: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(leased, []).append(response)
@@ -114,8 +126,11 @@ class WorkerHub:
             if not self._waiting[leased]:
                 del self._waiting[leased]
 
-    def response(self, session: int, question: int, begun: bool) -> LeasedExecution | None:
-        """Takes a worker's answer, and returns the question's subject. None: that session has no such question."""
+    def on_response(self, session: int, question: int, begun: bool) -> LeasedExecution | None:
+        """Handles a worker's response.
+
+        Returns the execution in question, or None if the session has no such question.
+        """
         leased, is_relayed = self._questions.get(question, (None, False))
         if leased is None or leased.session != session:
             return None
@@ -126,7 +141,7 @@ class WorkerHub:
         return leased
 
     def cancel_relayed(self, relayed: RelayCancel) -> None:
-        """Takes a question or an answer that some node, perhaps this one, has passed to all."""
+        """Handles a question or a response that a node, possibly this one, has relayed to all nodes."""
         leased = LeasedExecution(relayed.session, relayed.execution, relayed.token)
         if relayed.step == RelayCancel.STEP_ASK_CARRIER:
             self._ask(leased, self._carriers(leased.session, leased.token), is_relayed=True)
@@ -139,7 +154,7 @@ class WorkerHub:
         return [stream for stream in self._streams.get(session, []) if stream.has_carried(token)]
 
     def _ask_anywhere(self, leased: LeasedExecution) -> bool:
-        """False if the worker is out of reach."""
+        """Sends the question over all of the session's streams. Returns False if the worker cannot be reached."""
         if self._relay_step(leased, RelayCancel.STEP_ASK_ANY):
             return True
         self._ask(leased, self._streams.get(leased.session, []), is_relayed=False)
@@ -164,7 +179,7 @@ class WorkerHub:
 
 
 def cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:
-    """CancelExecution for one execution; a `question` other than 0 wants an answer."""
+    """Returns a CancelExecution message. A `question` other than 0 requests a response."""
     cancel = worker_pb2.CancelExecution(
         execution_id=execution, token=token, question=question, reason=worker_pb2.CancelReason.Name(reason)
     )

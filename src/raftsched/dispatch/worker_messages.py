@@ -1,4 +1,8 @@
-"""Checks the messages of a worker stream and turns them into commands. Everything here is per batch."""
+"""Validates the messages of a worker stream, and converts them into commands, for worker_stream.py.
+
+Each command is returned with its number of operations: the size by which commands are batched into log entries. A large
+message becomes several commands.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -20,23 +24,24 @@ from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
 from raftsched.v1 import worker_pb2
 
-# A worker holds a few thousand executions; a message about more is a mistake or an attack.
+# A worker leases a few thousand executions at most, so a message about more is a mistake or an attack.
 MAX_ITEMS = 10_000
 MAX_HELD_TOKENS = 100_000
-# Executions that one command settles. A failure writes several rows.
+# The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
 FAILED_AT_ONCE = 1_000
-# Each block of failures rewrites its lease, whereas single failures do that together.
+# The most blocks of similar failures in one command. Each block rewrites its lease's row, whereas failures that are
+# listed singly rewrite it once together.
 MAX_FAILED_BLOCKS = 50
-# All results of a message go through the log in one piece.
+# The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
 def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
-    """The commands, each with its number of operations. Raises ProtocolViolation naming the field.
+    """Returns the commands for an Ack message. Raises ProtocolViolation, which names the invalid field.
 
-    An execution whose result is too large fails for good; the others succeed.
+    An execution whose result is too large fails permanently, and the others succeed.
     """
     _check_items(len(ack.leases), "ack.leases")
     command = command_pb2.Command()
@@ -105,7 +110,7 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
 
 
 def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.Command, int]]:
-    """The commands, each with its number of operations. Raises ProtocolViolation."""
+    """Returns the commands for a Fail message. Raises ProtocolViolation."""
     count = _check_items(len(fail.failures), "fail.failures")
     if level >= levels.LEVEL_2:
         parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
@@ -116,7 +121,9 @@ def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.C
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
-    """A Fail in which similar failures form blocks. None leaves unusual and invalid messages to `fail_command`."""
+    """Returns a Fail that groups similar failures into blocks; None for unusual or invalid ones, which need
+    `fail_command`.
+    """
     kinds: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
         kind = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
@@ -144,14 +151,14 @@ def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | 
 
 
 def _cut(errors: list[str]) -> list[str]:
-    # A character has at most four bytes.
+    # A character has at most four bytes in UTF-8, so short texts need not be encoded to be measured.
     if 4 * max(map(len, errors)) <= ERROR_MAX_BYTES:
         return errors
     return [error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore") for error in errors]
 
 
 def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
-    """The command and its number of operations. Cuts error texts and classes to size. Raises ProtocolViolation."""
+    """Returns a Fail that lists each failure, with its error text and classes truncated. Raises ProtocolViolation."""
     _check_items(len(fail.failures), "fail.failures")
     command = command_pb2.Command()
     command.fail.SetInParent()
@@ -181,7 +188,7 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
 
 
 def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.Command, int]]:
-    """An Ack or Fail with its number of operations, or several that do the same: one would hold up everything else."""
+    """Splits a large Ack or Fail into several commands, so that applying it does not delay all other work."""
     is_ack = command.HasField("ack")
     at_once = COMPLETED_AT_ONCE if is_ack else FAILED_AT_ONCE
     if ops <= at_once:
@@ -192,7 +199,7 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
         for first in range(0, count, at_once):
             last = min(first + at_once, count)
             column = slice(first * ID_BYTES, last * ID_BYTES)
-            # A block joins the blocks before if there is room: there may be thousands of one execution each.
+            # A block joins the previous part if it fits, since there may be thousands of blocks of one execution each.
             part, filled = (
                 parts.pop() if parts and parts[-1][1] + last - first <= at_once else (command_pb2.Command(), 0)
             )
@@ -216,7 +223,7 @@ def _error_classes(failure: worker_pb2.Failure) -> list[str]:
 
 
 def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> list[tuple[command_pb2.Command, int]]:
-    """The commands, each with its number of operations. Cuts texts to size. Raises ProtocolViolation."""
+    """Returns the commands that store handlers' output and progress, with texts truncated. Raises ProtocolViolation."""
     if not notes or level < levels.LEVEL_3:
         return []
     _check_items(len(notes), field)
@@ -233,7 +240,7 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> l
 
 
 def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:
-    """The command and its number of operations. Raises ProtocolViolation."""
+    """Returns the command that records executions as RUNNING. Raises ProtocolViolation."""
     if started.started_ms < 0:
         raise ProtocolViolation("must not be negative", field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
@@ -244,7 +251,7 @@ def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, i
 
 
 def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, int]:
-    """The command and its number of operations. Raises ProtocolViolation."""
+    """Returns the command that releases executions which the worker will not run. Raises ProtocolViolation."""
     items = _checked_items(release.leases, "release.leases")
     command = command_pb2.Command()
     command.release.SetInParent()
@@ -253,7 +260,10 @@ def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, i
 
 
 def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_ms: int) -> command_pb2.Command:
-    """Renews `session` and lists what it holds. Raises ProtocolViolation."""
+    """Returns the command that renews `session`, with the tokens of the leases that it has.
+
+    Raises ProtocolViolation.
+    """
     if len(heartbeat.held_tokens) > MAX_HELD_TOKENS:
         raise ProtocolViolation(f"more than {MAX_HELD_TOKENS} values", field="heartbeat.held_tokens")
     renew = command_pb2.Renew(grant_timeout_ms=grant_timeout_ms)
@@ -271,7 +281,10 @@ def _blocks(leases: Iterable[worker_pb2.LeasedExecutions]) -> list[command_pb2.L
 
 
 def _checked_items(leases: Sequence[worker_pb2.LeasedExecutions], field: str) -> int:
-    """Executions in all blocks; empty blocks cost as much as others, so that their number is bounded too."""
+    """Returns the number of executions in all blocks.
+
+    The number of blocks is bounded too, since empty ones also cost.
+    """
     _check_items(len(leases), field)
     return _check_items(sum(len(lease.execution_ids) for lease in leases), field)
 

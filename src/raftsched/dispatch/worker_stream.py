@@ -1,4 +1,8 @@
-"""One worker stream: what each message of worker.proto means, without the gRPC around it. Lives on the asyncio loop."""
+"""The node's side of one worker stream: implements the protocol of worker.proto, independently of gRPC.
+
+It turns the worker's messages into commands, and queues leases and responses for the worker. It runs on the event loop,
+except for the methods that say otherwise.
+"""
 
 import asyncio
 import itertools
@@ -31,24 +35,26 @@ from raftsched.v1 import worker_pb2
 from raftsched.v1.access_pb2 import Grant
 
 logger = logging.getLogger(__name__)
-# Follows executions: failures at INFO, every lease and acknowledgement, by the batch, at DEBUG.
+# The log of executions: failures at INFO, and every batch of leases and acknowledgements at DEBUG.
 execution_log = logging.getLogger("raftsched.execution")
 
-# Messages of one stream that wait for the quorum; the stream is not read while it has more, so TCP slows its sender.
+# The most commands of one stream that may wait for the quorum. At this number the stream is not read any further, so
+# TCP slows the worker down.
 MAX_IN_FLIGHT = 256
 # A stream that sends more than this is broken or hostile: 4,000 messages of one execution each already fill a core.
 MAX_MESSAGES_PER_S = 4_000
-# A stream that has more messages than this unread is leased nothing more; if it has not taken one of them for so
-# long, its worker does not read, and the stream ends.
+# A stream with more than MAX_UNREAD unsent messages gets no new credit. If none of them has been written for
+# UNREAD_TIMEOUT_S, the worker is not reading, and the stream ends.
 MAX_UNREAD = 256
 UNREAD_TIMEOUT_S = 10.0
 SUBMIT_TIMEOUT_S = 5.0
-# Releases that the quorum did not take are submitted again after so long; of each stream, so many at a time.
+# A Release that failed with a retryable error is proposed again after this time. Each stream has a bounded number of
+# such retries waiting.
 RELEASE_AGAIN_AFTER_S = 0.5
 MAX_RELEASED_AGAIN = 256
-# An execution that a worker has dropped for a cancel goes to others after this time, unless the cancel went through.
+# An execution that a worker has dropped for a cancel is released after this time, in case the cancel itself is lost.
 RELEASE_DROPPED_AFTER_S = 5.0
-# The number of its latest leases that a stream remembers.
+# How many of its latest lease tokens a stream remembers, for `has_carried`.
 REMEMBERED_TOKENS = 256
 
 P = ParamSpec("P")
@@ -58,7 +64,11 @@ _stream_ids = itertools.count(1)
 
 @dataclass(frozen=True, slots=True)
 class WorkerSettings:
-    """How long workers may be silent and when they report; milliseconds."""
+    """The node's identity, and the timing of the worker protocol.
+
+    A session expires `session_ttl_ms` after its last heartbeat. A lease that the worker's heartbeats still do not list
+    after `grant_timeout_ms` is released. A worker reports an attempt as running once it has taken `started_after_ms`.
+    """
 
     node_id: int
     cluster_id: str
@@ -69,7 +79,7 @@ class WorkerSettings:
 
 
 class StreamCore(Protocol):
-    """A stream's view of the core thread; all of it is called on the loop."""
+    """A stream's interface to the core thread. Its methods are called on the event loop, unless they say otherwise."""
 
     @property
     def lease_loop(self) -> LeaseLoop: ...
@@ -83,58 +93,72 @@ class StreamCore(Protocol):
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
     ) -> None:
-        """Proposes; `on_result` is called on the loop."""
+        """Proposes a command, and calls `on_result` on the event loop."""
         ...
 
     async def submit(self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0) -> Result: ...
 
     def post(self, call: Callable[[], None]) -> None:
-        """Runs `call` on the core thread, in order."""
+        """Runs `call` on the core thread. Calls run in the order in which they were posted."""
         ...
 
     def call_on_loop(self, call: Callable[[], None]) -> None:
-        """From the core thread: runs `call` on the loop, in order."""
+        """Runs `call` on the event loop, in order. It is called on the core thread."""
         ...
 
     async def session_exists(self, session: int) -> bool:
-        """Linearizable: whether the session is open."""
+        """Whether the session is open, by a linearizable read."""
         ...
 
 
 class WorkerStream:
-    """`send_queue` receives ServerMessages, None ends the stream. The caller awaits `handle` for each message it reads."""
+    """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
+
+    The caller also writes the messages of `send_queue` to the worker, and calls `written` after each. A None in the
+    queue ends the stream. All fields belong to the event loop, except `_pace`.
+
+    Invariant: `_idle` is set while `_in_flight` is 0, and `_may_read` while it is below MAX_IN_FLIGHT.
+    """
 
     def __init__(self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, *, draining: bool = False) -> None:
+        # The worker's session, or 0 until `hello` has succeeded.
         self.session = 0
-        # The worker bounds this queue: leases by its credit, answers by its own messages.
+        # The queue needs no bound of its own: the worker's credit bounds the leases, and its messages the responses.
         self.send_queue: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
         self._id = next(_stream_ids)
         self._core = core
         self._hub = hub
         self._settings = settings
+        # Whether the node was already draining when the stream opened.
         self._draining = draining
+        # The number of this stream's commands and reads whose results have not arrived.
         self._in_flight = 0
         self._may_read = asyncio.Event()
         self._may_read.set()
         self._idle = asyncio.Event()
         self._idle.set()
+        # The error with which the state machine rejected one of the stream's commands. It ends the stream.
         self._refusal: RaftschedError | None = None
+        # When a message was last written to the worker, by the event loop's clock.
         self._written_s = asyncio.get_running_loop().time()
+        # The credit total that is withheld from the lease loop while the send queue is too long, or 0.
         self._deferred_credit = 0
+        # The number of Release commands that wait to be retried.
         self._releasing_again = 0
+        # The start of the current one-second window of MAX_MESSAGES_PER_S, and below, the messages received in it.
         self._window_began_s = 0.0
         self._window_messages = 0
         self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
-        # Used on the core thread. None for a worker that sends no receipts.
+        # The flow control of payloads, used on the core thread. None for a worker that sends no receipts.
         self._pace: LeasePace | None = None
         self._now_s = asyncio.get_running_loop().time
         self._failure_log = FailureLog()
         self.worker = ""
-        # The worker's grant, if it closes some namespace or queue.
+        # The worker's grant if it is restricted to a namespace or to certain queues, and None otherwise.
         self._grant: Grant | None = None
 
     def has_carried(self, token: int) -> bool:
-        """Whether that lease was sent on this stream lately."""
+        """Whether the lease with this token was recently sent on this stream."""
         return token in self._tokens
 
     def send(self, message: worker_pb2.ServerMessage) -> None:
@@ -145,7 +169,7 @@ class WorkerStream:
         self.send_queue.put_nowait(None)
 
     async def hello(self, message: worker_pb2.WorkerMessage, grant: Grant | None = None) -> bool:
-        """Takes the first message: opens or joins a session. False: the session is over, and the stream ends."""
+        """Handles the first message, which opens or joins a session. Returns False if that session has ended."""
         self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
             raise ProtocolViolation("the first message of a stream must be hello", field="hello")
@@ -184,14 +208,17 @@ class WorkerStream:
         return True
 
     def _may_join(self, session: int, queues: Sequence[str]) -> bool:
-        """Any token with the session's namespace and queues will do, so a worker's token can be exchanged."""
+        """Whether the grant covers the session's namespace and queues.
+
+        Any such token may join, so tokens can be rotated.
+        """
         if (grant := self._grant) is None:
             return True
         machine = self._core.machine
         if (row := machine.sessions.get(session)) is None:
             return False
         has_namespace = grant.namespace in ("", machine.handlers_of(session).namespace)
-        # The guard has judged the queues of the hello.
+        # The access guard has already checked the queues that the Hello names.
         return has_namespace and all(queue in queues or grants.names_queue(grant, queue) for queue in row.queues)
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
@@ -208,11 +235,11 @@ class WorkerStream:
         return result.session
 
     async def wait_until_idle(self) -> None:
-        """Returns once nothing the worker sent waits for the quorum."""
+        """Returns once none of the worker's messages is waiting for the quorum."""
         await self._idle.wait()
 
     def closed(self) -> None:
-        """The stream is gone. Its leases stay with the session."""
+        """Cleans up after the connection has closed. The leases stay with the session."""
         self._failure_log.end_period()
         if self.session:
             self._hub.remove(self)
@@ -220,7 +247,10 @@ class WorkerStream:
             logger.info("worker disconnected", extra={"worker": self.worker, "session": self.session})
 
     async def handle(self, message: worker_pb2.WorkerMessage) -> None:
-        """Takes one message after hello. Raises ProtocolViolation, or TooManyRequests when the stream floods."""
+        """Handles one message after Hello.
+
+        Raises ProtocolViolation, or TooManyRequests if the worker floods the stream.
+        """
         if self._refusal is not None:
             raise self._refusal
         self._count_message()
@@ -261,7 +291,9 @@ class WorkerStream:
             raise ProtocolViolation("the message is empty or of a kind this node does not know", field="message")
 
     def written(self) -> None:
-        """A message was taken off the outbox and written."""
+        """Records that a message from `send_queue` was written, and passes on deferred credit once the
+        queue is short.
+        """
         self._written_s = asyncio.get_running_loop().time()
         if self._deferred_credit and self.send_queue.qsize() <= MAX_UNREAD:
             self._credit(self._deferred_credit)
@@ -270,7 +302,8 @@ class WorkerStream:
         unread = self.send_queue.qsize()
         if unread > MAX_UNREAD and asyncio.get_running_loop().time() - self._written_s > UNREAD_TIMEOUT_S:
             raise TooManyRequests(
-                f"{unread} messages to the worker are unread, none was taken for {UNREAD_TIMEOUT_S:g} s", field="stream"
+                f"{unread} messages to the worker are unread, and it has read none for {UNREAD_TIMEOUT_S:g} s",
+                field="stream",
             )
 
     def _count_message(self) -> None:
@@ -284,8 +317,8 @@ class WorkerStream:
                 f"more than {MAX_MESSAGES_PER_S} messages in a second; put more executions into each", field="stream"
             )
 
-    def _track_in_flight(self, response: Callable[P, None]) -> Callable[P, None]:
-        """Counts a message as unanswered until the returned function is called."""
+    def _track_in_flight(self, callback: Callable[P, None]) -> Callable[P, None]:
+        """Counts one operation as in flight. Returns a wrapper of `callback` that ends the count."""
         self._in_flight += 1
         self._idle.clear()
         if self._in_flight >= MAX_IN_FLIGHT:
@@ -295,7 +328,7 @@ class WorkerStream:
             self._in_flight -= 1
             if self._in_flight < MAX_IN_FLIGHT:
                 self._may_read.set()
-            response(*args, **kwargs)
+            callback(*args, **kwargs)
             if not self._in_flight:
                 self._idle.set()
 
@@ -308,7 +341,7 @@ class WorkerStream:
 
     def _credit(self, total: int) -> None:
         if self.send_queue.qsize() > MAX_UNREAD:
-            # The stream waits until the worker has read some of its messages.
+            # The credit is deferred until the worker has read some of its messages.
             self._deferred_credit = total
             return
         self._deferred_credit = 0
@@ -324,6 +357,10 @@ class WorkerStream:
         sequence: int,
         watched: Sequence[worker_pb2.Failure] = (),
     ) -> None:
+        """Proposes the commands of one Ack or Fail message, and sends a single Confirm once all have a result.
+
+        The Confirm also says which of the `watched` failures have become dead letters.
+        """
         confirm = worker_pb2.Confirm(sequence=sequence)
         waiting = len(parts)
 
@@ -339,7 +376,7 @@ class WorkerStream:
             if waiting or self._refusal is not None:
                 return
             if confirm.retry:
-                # The worker sends the whole message again, including its stale results.
+                # The worker will resend the whole message, including the stale results.
                 confirm.ClearField("stale_execution_ids")
             if watched and not confirm.retry:
                 self._confirm_with_dead_letters(confirm, watched)
@@ -362,9 +399,9 @@ class WorkerStream:
         self._core.post(find_dead_letters)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
-        """Proposes the release until it is done, even after the stream's end.
+        """Proposes a Release, and retries it until it is applied, even after the stream has ended.
 
-        The worker gets no answer, and takes any later answered heartbeat as proof that the release arrived.
+        The worker gets no response, and assumes that the release has arrived once a later heartbeat is confirmed.
         """
 
         def again() -> None:
@@ -380,20 +417,20 @@ class WorkerStream:
         self._submit(command, ops, on_result)
 
     def _cancel_answer(self, response: worker_pb2.CancelAnswer) -> None:
-        leased = self._hub.response(self.session, response.question, response.begun)
+        leased = self._hub.on_response(self.session, response.question, response.begun)
         if leased is not None and not response.begun:
             dropped = worker_pb2.LeasedExecutions(token=leased.token, execution_ids=[leased.execution])
             command, ops = release_command(worker_pb2.Release(leases=[dropped]))
             asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)
 
     def _refuse(self, error: RaftschedError) -> None:
-        """The state machine refused the stream's command: the stream ends with that error."""
+        """Ends the stream with the error for which the state machine rejected its command."""
         self._refusal = error
         self.end()
 
     @property
     def refusal(self) -> RaftschedError | None:
-        """Why the stream ends, when it is the worker's fault."""
+        """The error with which the stream ends, if the worker is at fault."""
         return self._refusal
 
     def _heartbeat(self, heartbeat: worker_pb2.Heartbeat) -> None:
@@ -403,7 +440,7 @@ class WorkerStream:
                 self.send(worker_pb2.ServerMessage(renewed=renewed))
             elif isinstance(result, Renewed):
                 self._hub.session_ended(self.session, "the session has expired")
-            # Anything else: no Renewed, so the worker sends another heartbeat and stops its handlers in time.
+            # After any other result no Renewed is sent. The worker then retries, or stops its handlers in time.
 
         self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
 
@@ -427,13 +464,13 @@ class WorkerStream:
         )
 
     def _on_leased(self, leased: Leased) -> None:
-        """On the core thread: a block for this stream."""
+        """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
         wants_receipt = self._pace is not None and self._pace.sent(leased, self._now_s())
         self._update_payload_limit()
         self._core.call_on_loop(lambda: self._send_lease(leased, wants_receipt))
 
     def _on_receipt(self, token: int) -> None:
-        """On the core thread."""
+        """Handles a worker's receipt for a batch, on the core thread."""
         if self._pace is not None:
             self._pace.received(token, self._now_s())
             self._update_payload_limit()

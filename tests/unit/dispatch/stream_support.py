@@ -22,7 +22,7 @@ SETTINGS = WorkerSettings(
 
 
 class LoopOnlyCore:
-    """A core without its thread: commands wait until the test answers them."""
+    """A core without its thread: commands wait until the test gives them a result."""
 
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})

@@ -1,4 +1,4 @@
-"""A pump's surroundings under a test's control: time stands still and commands are kept until they are answered."""
+"""Test doubles for a background loop: the clock stands still, and commands are kept until the test resolves them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -33,7 +33,7 @@ class Session:
 
 @dataclass
 class Views:
-    """State as the pumps see it."""
+    """The state as the background loops see it."""
 
     applied_index: int = 1
     now_ms: int = 0
@@ -45,7 +45,7 @@ class Views:
     deadline_ms: int | None = None
     needs: list[object] = field(default_factory=list)
 
-    # What limits let through, when that is not all that is ready.
+    # The number of executions that limits admit, if that is fewer than are ready.
     leasable_by_queue: dict[str, int] | None = None
     refill_by_queue: dict[str, int] = field(default_factory=dict)
 
@@ -124,7 +124,7 @@ class Views:
 
 @dataclass
 class Submitted:
-    """Keeps what a pump proposes; `resolve` gives the oldest its result."""
+    """Records the commands that a loop proposes. `resolve` gives the oldest its result."""
 
     commands: list[command_pb2.Command] = field(default_factory=list)
     waiting: list[OnResult] = field(default_factory=list)

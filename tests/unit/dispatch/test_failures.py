@@ -1,4 +1,4 @@
-"""A stream's failures become blocks, and a few lines of the node's log."""
+"""A stream's failures are grouped into blocks, and summarized in the node's log."""
 
 import logging
 

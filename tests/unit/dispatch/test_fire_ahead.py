@@ -1,4 +1,4 @@
-"""A backlog of one tenant does not hold up what others have due, and within a lane the oldest still goes first."""
+"""One tenant's backlog does not delay other tenants' due jobs, and within a lane the oldest still fires first."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,7 +29,7 @@ STEP_ROWS = 400
 
 @pytest.fixture(autouse=True)
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same with fewer rows."""
+    """Shrinks the thresholds, so that a few rows make a backlog."""
     monkeypatch.setattr(lanes, "FULL", FULL)
     monkeypatch.setattr(fire_ahead, "FULL", FULL)
     monkeypatch.setattr(fire_ahead, "STEP_ROWS", STEP_ROWS)
@@ -39,7 +39,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class LoopedMachine:
-    """A machine whose due rows the pump fires; each command counts."""
+    """A state machine with a fire loop that fires its due rows. It records each command."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -75,7 +75,7 @@ class LoopedMachine:
         self.clock.now_s += by_ms / 1_000
 
     def ahead(self) -> int:
-        """How many commands named what to fire."""
+        """The number of Fire commands that named their rows."""
         return sum(bool(fire.ahead) for fire in self.commands)
 
     def steps_until_fired(self, job: int, at_most: int = 10_000) -> int:
@@ -109,7 +109,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 
 def fires_before_another_tenant(node: Node, backlog: int) -> tuple[int, int]:
-    """Fire commands, and steps of the pump, until what tenant B has due a second later is ready."""
+    """Returns the Fire commands and loop steps until tenant B's job, which is due a second later, is ready."""
     limit_tenant(node, "a")
     node.create(backlog, due_ms=START_MS, tenant="a")
     (job,) = node.create(due_ms=START_MS + 1_000, tenant="b")
@@ -122,7 +122,7 @@ def fires_before_another_tenant(node: Node, backlog: int) -> tuple[int, int]:
 @pytest.mark.parametrize("backlog", [1_000, 4_000])
 def test_another_tenants_job_waits_equally_long_behind_a_backlog_of_any_size(node: Node, backlog: int) -> None:
     fires, steps = fires_before_another_tenant(node, backlog)
-    # Until the lane is full, and the one that names the job.
+    # The ordinary Fires until the lane is full, plus the one that names the job.
     assert fires == FULL // FIRE_LIMIT + 1
     assert steps <= fires + backlog // (STEP_ROWS - 100) + 1
 
@@ -171,7 +171,7 @@ def test_nothing_is_scanned_when_there_is_only_one_lane(node: Node, monkeypatch:
     looped = LoopedMachine(node)
     session = node.open_session(ttl_ms=3_600_000)
     looks: list[Any] = []
-    monkeypatch.setattr(type(node.machine), "look_at_due", lambda *arguments: looks.append(arguments))
+    monkeypatch.setattr(type(node.machine), "scan_due", lambda *arguments: looks.append(arguments))
     for _ in range(100):
         looped.advance(BEHIND_MS)
         looped.loop.step()

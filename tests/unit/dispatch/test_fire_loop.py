@@ -1,4 +1,4 @@
-"""When due rows are fired."""
+"""When the fire loop proposes Fire."""
 
 from raftsched.dispatch.fire_loop import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FireLoop
 from raftsched.internal.v1 import command_pb2

@@ -33,7 +33,7 @@ def granted(engine: Engine) -> list[Leased]:
 
 
 def create(engine: Engine, *, in_ms: int = 0, **settings: str) -> tuple[int, JobRecord]:
-    """The number of commands that were proposed at once, and the job of the caller's answer."""
+    """Returns the number of commands that were proposed together, and the job id in the caller's response."""
     command = command_pb2.Command(create_jobs=create_command(1, due_ms=engine.clock.wall_ms() + in_ms, **settings))
     found: list[JobRecord | None] = []
     before = engine.proposals_pending

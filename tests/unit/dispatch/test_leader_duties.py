@@ -1,4 +1,4 @@
-"""What a leader proposes by itself."""
+"""The commands that a leader proposes on its own initiative."""
 
 import pytest
 

@@ -31,7 +31,7 @@ class Setup:
         self.loop.open(1, 7, ["default"], self.granted.append)
 
     def another_node_leases_the_refill(self) -> None:
-        """Which a rate had let through; the one after it comes a millisecond later."""
+        """Simulates another node leasing the execution that a rate limit admitted. The next is admitted 1 ms later."""
         self.clock.wall += 1
         self.views.refill_by_queue["default"] += 1
 
@@ -209,7 +209,7 @@ def test_a_node_backs_off_after_another_node_wins_a_refill() -> None:
     setup.another_node_leases_the_refill()
     setup.submitted.resolve(leased(0))
     assert setup.loop.step() == pytest.approx(REFILL_WAIT_S)
-    # What becomes leasable meanwhile does not wait for that.
+    # Executions that become leasable meanwhile do not wait for the backoff.
     setup.views.leasable_by_queue = {"default": 1}
     setup.clock.now_s += EMPTY_WAIT_S
     setup.loop.step()
@@ -309,7 +309,7 @@ def test_the_order_of_a_streams_queues_rotates() -> None:
 
 
 class CountedName(str):
-    """The name of a queue; counts how often any is looked up."""
+    """A queue name that counts how often any such name is hashed."""
 
     __slots__ = ()
     count = 0

@@ -1,4 +1,4 @@
-"""Payloads reach a worker before the grant timeout, however slow its line is."""
+"""Payloads reach a worker before the grant timeout, however low its bandwidth is."""
 
 from collections import deque
 

@@ -1,4 +1,4 @@
-"""Ticks that nobody can run any more are counted exactly, in slices."""
+"""Ticks that are too old for any job to catch up with are counted exactly, in slices."""
 
 from raftsched.dispatch.passed_ticks import AT_ONCE, SLICE, Jump, PassedTicks
 from raftsched.model.limits import CATCH_UP_MAX, DAY_MS, MINUTE_MS, SECOND_MS
@@ -23,7 +23,7 @@ def test_ticks_too_old_to_run_are_omitted_and_counted() -> None:
         calls += 1
     assert calls == minutes // SLICE + 1
     assert jump == Jump(START_MS + (minutes - CATCH_UP_MAX) * MINUTE_MS, minutes - CATCH_UP_MAX)
-    # What follows is replicated whole.
+    # The remaining ticks are all replicated.
     assert passed.jump(1, MINUTELY, jump.after_ms + 512 * MINUTE_MS, now_ms, TZDATA) == Jump(
         jump.after_ms + 512 * MINUTE_MS, 0
     )

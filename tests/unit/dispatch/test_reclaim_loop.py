@@ -1,4 +1,4 @@
-"""Removal goes step by step at its pace, and rests when there is nothing to find."""
+"""The retention loop paces its steps, and idles while nothing has expired."""
 
 import logging
 
@@ -30,7 +30,7 @@ class Bench:
         return self.loop.step(self.clock.now_s)
 
     def resolve(self, removed: int, *, done: bool = False) -> float | None:
-        """The wait after the next step has come back so."""
+        """Returns the pause after the next step has had this result."""
         assert self.step() is None
         self.submitted.resolve(Reclaimed(removed, done))
         wait_s = self.step()
@@ -68,7 +68,7 @@ def test_steps_that_remove_come_faster_and_passes_that_find_nothing_more_rarely(
 
 
 def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
-    """Each has a request_id, which is removed beside it. A step takes a while until its result is back."""
+    """Each one-off has a request_id, which must be removed too. A step's result takes some time to arrive."""
     bench = Bench()
     until_s = bench.clock.now_s + 60
     old = 0.0

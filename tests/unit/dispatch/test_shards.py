@@ -1,4 +1,4 @@
-"""Who dispatches which shard."""
+"""Which node fires which shard."""
 
 from collections import Counter
 

@@ -69,7 +69,7 @@ def test_many_short_schedules_are_extended_a_few_at_a_time() -> None:
 def test_one_step_reads_only_a_part_of_very_many_short_schedules(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """To look at all would take longer than the others wait for a heartbeat, each time that a few are extended."""
+    """Reading all of them for each small batch would take longer than followers wait for a heartbeat."""
     node = Node(tmp_path)
     create = create_command()
     del create.jobs[:]
@@ -95,7 +95,7 @@ def test_a_table_that_is_far_behind_continues_with_the_latest_ticks() -> None:
     while not setup.submitted.commands:
         calls = setup.more
         setup.loop.step()
-        assert setup.submitted.commands or setup.more == calls + 1, "it asks to go on at once"
+        assert setup.submitted.commands or setup.more == calls + 1, "it asks for another step at once"
     extend = setup.submitted.commands[0].extend_ticks
     assert (extend.after_ms, extend.omitted) == (960_000, minutes - CATCH_UP_MAX)
     assert extend.ticks_ms[0] == 960_000 + (minutes - CATCH_UP_MAX + 1) * MINUTE_MS
@@ -122,7 +122,7 @@ def test_a_fruitless_search_resumes_later_where_it_stopped() -> None:
 
 
 def test_each_slow_schedule_is_evaluated_in_a_separate_step() -> None:
-    """A leader that looked through a year for each of eight at once would be silent until others elect one."""
+    """If a leader searched a year for eight schedules in one step, it would be silent long enough to be deposed."""
     row = (
         rows.CALENDAR.pack(7)
         + calendar_pb2.Calendar(namespace="default", name="holidays", dates=["2001-01-01"]).SerializeToString()
@@ -138,7 +138,7 @@ def test_each_slow_schedule_is_evaluated_in_a_separate_step() -> None:
     for steps in (1, 2, 3):
         setup.loop.step()
         assert len(setup.submitted.commands) == steps
-        assert setup.more == steps, "it asks to go on at once"
+        assert setup.more == steps, "it asks for another step at once"
 
 
 class OtherRules:
@@ -181,7 +181,10 @@ def test_the_more_jobs_and_schedules_there_are_the_later_the_first_tick_changes(
 
 
 def test_removed_jobs_do_not_delay_new_ticks(tmp_path: Path) -> None:
-    """A busy cluster has had 300 billion after a year: a changed calendar would count half a year later."""
+    """A busy cluster has created 300 billion jobs after a year.
+
+    Counting those would delay a calendar change by months.
+    """
     node = Node(tmp_path)
     node.machine.counters.jobs = 300_000_000_000
     create = create_command(ticks_ms=minutely(10))

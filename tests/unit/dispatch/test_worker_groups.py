@@ -1,4 +1,4 @@
-"""The pumps over a real state machine, with workers that differ in their handlers."""
+"""The fire and lease loops on a real state machine, with workers that have different handlers."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -37,7 +37,7 @@ class Loops:
         self.lease.credit(session, 100)
 
     def run(self) -> None:
-        """Two seconds, in which all that is proposed is applied."""
+        """Runs the loops for two seconds, and applies everything that they propose."""
         for _ in range(40):
             self.clock.now_s += 0.05
             self.node.advance(50)
@@ -74,7 +74,7 @@ def test_a_backlog_that_nobody_can_run_blocks_nothing_and_is_not_asked_for(
     assert (loops.handlers(), loops.leases()) == (["mine"], 1)
 
 
-@pytest.mark.parametrize("pumps", [1], indirect=True)
+@pytest.mark.parametrize("loops", [1], indirect=True)
 def test_handlers_of_open_streams_count_as_soon_as_the_level_rises(loops: Loops) -> None:
     loops.connect("mine")
     loops.node.create(handler="before")

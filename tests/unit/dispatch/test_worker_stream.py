@@ -1,4 +1,4 @@
-"""What each message of a worker does."""
+"""The effect of each message that a worker sends."""
 
 import asyncio
 
@@ -396,10 +396,10 @@ async def test_only_the_session_that_was_asked_may_respond(setup: Setup) -> None
     asked = asyncio.create_task(setup.hub.ask_to_drop(7, 5, 9, timeout_s=5))
     message = await setup.stream.send_queue.get()
     assert message is not None
-    setup.hub.resolve(8, message.cancel_execution.question, begun=False)
+    setup.hub.on_response(8, message.cancel_execution.question, begun=False)
     await asyncio.sleep(0)
     assert not asked.done()
-    setup.hub.resolve(7, message.cancel_execution.question, begun=True)
+    setup.hub.on_response(7, message.cancel_execution.question, begun=True)
     assert await asked is False
 
 
