@@ -1,4 +1,7 @@
-"""A hash over every row of the store: replicas at the same entry must have the same, whatever their pages look like."""
+"""Hashes every row of the store, for the verification that compares replicas.
+
+Replicas at the same log index must have the same hash, however their LMDB pages are laid out.
+"""
 
 import hashlib
 import struct
@@ -6,7 +9,7 @@ from collections.abc import Callable
 
 from raftsched.store.environment import TABLE_NAMES, View
 
-# The rows gathered before each hashing. These bounds set how often `rest` is called, and the memory taken.
+# The most rows, and bytes, that are hashed at once. They bound the memory, and set how often `rest` is called.
 BATCH_ROWS = 256
 BATCH_BYTES = 256 << 10
 
@@ -16,9 +19,9 @@ _TABLE = struct.Struct(">IQ")
 
 
 def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[bytes, int]:
-    """32 bytes over all tables, keys and values in their order, and the number of rows.
+    """Returns a SHA-256 hash over all tables, keys and values in order, and the number of rows.
 
-    Calls `rest` now and then, which may wait, or raise to end it. Raises lmdb.Error where pages cannot be followed.
+    `rest` is called after each batch; it may sleep, or raise to abort the scan. Raises lmdb.Error on corrupt pages.
     """
     digest = hashlib.sha256()
     rows = 0
@@ -27,7 +30,7 @@ def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[b
         parts: list[bytes] = []
         gathered = found = 0
         for key, value in view.cursor(table):
-            # The lengths are hashed too, so that no two contents look the same once they are joined.
+            # The lengths are hashed too, so that different rows cannot concatenate to the same bytes.
             parts += (_SIZES.pack(len(key), len(value)), key, value)
             gathered += len(value)
             found += 1
@@ -37,7 +40,7 @@ def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[b
                 gathered = 0
                 rest()
         digest.update(b"".join(parts))
-        # Nodes of an earlier release lack the later tables, and must come to the same hash.
+        # An empty table of a later level is skipped, because older releases lack it and must compute the same hash.
         if found or number < _TABLES_OF_LEVEL_1:
             digest.update(_TABLE.pack(number, found))
         rows += found

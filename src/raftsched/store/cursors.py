@@ -1,4 +1,4 @@
-"""Moves of a cursor that LMDB lacks."""
+"""Helpers for LMDB cursors: seeks and range reads that LMDB does not provide."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from raftsched.store import keys
 
 
 def seek_back(cursor: lmdb.Cursor[bytes], key: bytes) -> bool:
-    """Moves to the last row up to this key, and tells whether there is such a row."""
+    """Moves to the last row whose key is at most `key`. Returns False if there is none."""
     if not cursor.set_range(key):
         return cursor.last()
     return cursor.key() == key or cursor.prev()
 
 
 def rows_beyond(cursor: lmdb.Cursor[bytes], key: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
-    """The rows after a key, or those before it, the nearest first."""
+    """Returns the rows after `key`, or with `backwards` those before it, nearest first. `key` itself is excluded."""
     if backwards:
         found = cursor.prev() if cursor.set_range(key) else cursor.last()
         return cursor.iterprev() if found else iter(())
@@ -25,7 +25,7 @@ def rows_beyond(cursor: lmdb.Cursor[bytes], key: bytes, *, backwards: bool = Fal
 
 
 def end_keys(cursor: lmdb.Cursor[bytes], prefix: bytes) -> list[bytes]:
-    """The first and the last key with this prefix, or no keys."""
+    """Returns the first and the last key with this prefix, or an empty list if there is none."""
     if not cursor.set_range(prefix) or not (first := cursor.key()).startswith(prefix):
         return []
     seek_back(cursor, prefix.ljust(keys.MAX_KEY_BYTES, b"\xff"))
@@ -33,7 +33,10 @@ def end_keys(cursor: lmdb.Cursor[bytes], prefix: bytes) -> list[bytes]:
 
 
 def find_among(cursor: lmdb.Cursor[bytes], prefix: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
-    """The rows of these keys behind a prefix, in a table that has rows for few. One seek rules out most batches."""
+    """Returns the values at `prefix + key` for those `wanted` keys that exist.
+
+    It is meant for sparse tables, where a single seek usually shows that none of the keys exists.
+    """
     if not wanted or not cursor.set_range(prefix + min(wanted)) or cursor.key() > prefix + max(wanted):
         return {}
     return {key: cursor.value() for key in wanted if cursor.set_key(prefix + key)}

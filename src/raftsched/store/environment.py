@@ -1,4 +1,8 @@
-"""The LMDB environment that holds a node's applied state: opening, checking, reading, committing, replacing it."""
+"""Opens, checks, commits, copies and replaces the LMDB environment that holds a node's applied state.
+
+The core thread writes through `Writer` (writer.py), and other threads read through `Store.read`. Copies serve as Raft
+snapshots and as backups.
+"""
 
 from __future__ import annotations
 
@@ -30,13 +34,13 @@ from raftsched.store.meta import meta_keys, meta_rows
 logger = logging.getLogger(__name__)
 
 LEAST_MAP_BYTES = 1 << 40
-# A process has 128 TiB of addresses, and a copy is opened beside the store that it replaces.
+# A process has 128 TiB of address space, and a snapshot is mapped at the same time as the store that it replaces.
 MOST_MAP_BYTES = 1 << 45
-# LMDB 0.9's file format: the one that its tools and older bindings read.
+# Selects the file format of LMDB 0.9, which LMDB's tools and older bindings can read.
 LMDB_MAJOR = 0
-# Read transactions at once, all threads and processes together.
+# The most concurrent read transactions, over all threads and processes.
 MAX_READERS = 1024
-# LMDB's errors for damaged pages.
+# The errors that LMDB raises for corrupt pages.
 CORRUPTION_ERRORS = (
     lmdb.CorruptedError,
     lmdb.CursorFullError,
@@ -45,7 +49,7 @@ CORRUPTION_ERRORS = (
     lmdb.PanicError,
     lmdb.VersionMismatchError,
 )
-# LMDB's errors that come from the system or from a lack of room. The plain Error covers causes without a class.
+# The errors that come from the operating system or from a lack of space. Plain Error covers causes without a subclass.
 _SYSTEM_ERRORS = (lmdb.Error, lmdb.DiskError, lmdb.MapFullError, lmdb.MemoryError, lmdb.ReadonlyError)
 STAGED_NAME = "data.mdb.new"
 
@@ -54,7 +58,11 @@ Table = lmdb._Database
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """The named databases; keys.py and rows.py give their layouts."""
+    """The handles of the named LMDB databases. keys.py, rows.py and the `*_rows.py` modules have their layouts.
+
+    The fields' names are the stored table names, and their positions are part of the digest, so neither may change. The
+    properties give three tables the names that the code uses.
+    """
 
     jobs: lmdb._Database
     payloads: lmdb._Database
@@ -89,7 +97,7 @@ class Tables:
     limits: lmdb._Database
     dedup: lmdb._Database
     meta: lmdb._Database
-    # Tables of later levels follow here, since digests count a table by its position. They are empty at level 1.
+    # The tables of later levels come last, to keep the positions above. They are empty at level 1.
     session_handlers: lmdb._Database
     crew_turns: lmdb._Database  # released name
     declared: lmdb._Database
@@ -131,7 +139,7 @@ TABLE_NAMES = tuple(field.name for field in fields(Tables))
 
 
 class Reader(Protocol):
-    """The reading methods that views and the writer share."""
+    """The read interface that `View` and `Writer` have in common."""
 
     tables: Tables
 
@@ -139,34 +147,37 @@ class Reader(Protocol):
 
 
 def level_of(reader: Reader) -> int:
-    """The level of the state that a view or the writer sees."""
+    """Returns the level of the state that a view or the writer sees."""
     return level_of_format(int.from_bytes(reader.get(reader.tables.meta, meta_keys.META_FORMAT) or b""))
 
 
 class View:
-    """A read transaction: one unchanging state of the store. Use within one thread, and shortly: while it is open
-    no page that was freed since can be used again."""
+    """A read transaction: a consistent snapshot of the store.
+
+    Use it on one thread, and only briefly: while it is open, LMDB cannot reuse any page that was freed since it began.
+    """
 
     def __init__(
         self, txn: lmdb.Transaction[bytes], tables: Tables, catch_up: Callable[[], None] = lambda: None
     ) -> None:
         self.txn = txn
         self.tables = tables
-        # Makes the deferred writes of an open write transaction. Readers of the execution index call it first.
+        # In a view of the write transaction, this flushes the deferred writes. Readers of the execution index call it
+        # first.
         self.catch_up = catch_up
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         return self.txn.get(key, None, table)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
-        """(key, value) of the keys that exist, in the order asked for."""
+        """Returns (key, value) for the keys that exist, in the requested order."""
         return self.txn.cursor(table).getmulti(wanted)
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         return self.txn.cursor(table)
 
     def entries(self, table: lmdb._Database) -> int:
-        """Number of rows in a table."""
+        """Returns the number of rows in a table."""
         return self.txn.stat(table)["entries"]
 
     @property
@@ -176,13 +187,16 @@ class View:
         return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in found)
 
     def state(self) -> meta_rows.StateRow:
-        """How far this view is: applied index and term, clock, digest, counters."""
+        """Returns this snapshot's applied index and term, clock, digest and counters."""
         value = self.txn.get(meta_keys.META_STATE, db=self.tables.meta)
         return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
 class DetachedView:
-    """A view opened on one thread to be read on another, for longer than a `read`; `close` it as soon as possible."""
+    """A view that is opened on one thread and read on another, outside a `with` block.
+
+    Call `close` as soon as possible.
+    """
 
     def __init__(self, view: View, close: Callable[[], None], is_wanted: Callable[[], bool]) -> None:
         self.view = view
@@ -191,15 +205,17 @@ class DetachedView:
 
     @property
     def is_blocking_store(self) -> bool:
-        """Whether the store waits for this view, in order to be replaced or closed."""
+        """Whether the store is waiting for this view to close, in order to be replaced or closed."""
         return self._is_wanted()
 
 
 def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
-    """The exception for an LMDB error in a directory: OSError if the system refused to read or write, else damage."""
+    """Converts an LMDB error into OSError if the operating system refused a read or write, and else into
+    StoreCorrupt.
+    """
     if type(error) not in _SYSTEM_ERRORS:
         return StoreCorrupt(f"{directory}: {error}")
-    # A full disk is an "Input/output error" too, where a part of the write had room.
+    # The message includes the free space, because a partial write to a full disk is reported as "Input/output error".
     free = shutil.disk_usage(directory).free
     return OSError(f"the files in {directory} cannot be used: {error}; {free >> 20} MiB are free on that disk")
 
@@ -207,41 +223,49 @@ def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
 class Store:
     """One LMDB environment in one directory.
 
-    The thread that first asks for `write` owns every change; any thread may `read`. A commit is on disk when it
-    returns, but its root is surely there only after the next one: after a power loss the store is either at its last
-    commit or at the one before.
+    The thread that first uses `write` makes every change, and any thread may `read`. A commit syncs its data pages, but
+    its meta page is only certain to be on disk after the next commit. After a power loss, the store is therefore at its
+    last commit or at the one before.
+
+    Invariant: the environment is closed or replaced only while `_readers` is 0.
     """
 
     def __init__(self, path: Path, *, map_size: int | None = None, durable: bool = True) -> None:
-        """Opens the store, making an empty one if there is none. It holds `map_size` bytes, or as many as its disk.
+        """Opens the store, and creates an empty one if there is none.
 
-        A store that is not `durable` never waits for the disk. Raises StoreCorrupt when the files are damaged,
-        OtherFormat, and OSError when the system refuses.
+        `map_size` bounds its size; by default it can fill its disk. A store that is not `durable` never syncs.
+
+        Raises StoreCorrupt if the files are corrupt, OtherFormat if this release cannot read them, and OSError.
         """
         self.path = path
         self._durable = durable
+        # The open write transaction, which spans many log entries; None until the first write after a commit.
         self._write: lmdb.Transaction[bytes] | None = None
-        # Writes that many commands share, and that are made once before the commit. Each call clears its own work.
+        # An ordered set of callbacks that each write the buffered changes of many commands, once, before the commit.
         self.deferred: dict[Callable[[], None], None] = {}
+        # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
+        # A histogram of the commits' durations, for the metrics.
         self.commits = Series(DISK_BOUNDS_S)
+        # True while `install` swaps the files. New readers wait for it.
         self._replacing = False
         self._closed = False
-        # LMDB refuses a compacting copy of a file with a leaked page, and only after reading all of it.
+        # Whether the file is known to have a leaked page. LMDB refuses a compacting copy of such a file, but only after
+        # reading all of it, so the attempt is not repeated.
         self._has_leak = False
-        # Damage that a reader has found; the store's owner must stop.
+        # Describes corruption that a reader has found, on any thread. The store's owner polls it, and must then stop.
         self.corruption = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
         check_structure(path / "data.mdb")
         self._open()
-        # An installation that was cut off leaves this file behind.
+        # An interrupted `install` leaves this file behind.
         (path / STAGED_NAME).unlink(missing_ok=True)
 
     @property
     def write(self) -> lmdb.Transaction[bytes]:
-        """The open write transaction, begun when there is none."""
+        """The open write transaction. One is begun if there is none."""
         if self._write is None:
             self._write = self._env.begin(write=True)
         return self._write
@@ -259,12 +283,12 @@ class Store:
             try:
                 self._write.commit()
             except CORRUPTION_ERRORS as error:
-                raise StoreCorrupt(f"{self.path / 'data.mdb'} is damaged: {error}") from error
+                raise StoreCorrupt(f"{self.path / 'data.mdb'} is corrupt: {error}") from error
             self._write = None
             self.commits.observe(time.monotonic() - began_s)
 
     def abort(self) -> None:
-        """Forgets the writes since the last commit."""
+        """Discards the writes since the last commit."""
         self.deferred.clear()
         if self._write is not None:
             self._write.abort()
@@ -272,10 +296,10 @@ class Store:
 
     @contextmanager
     def read(self) -> Iterator[View]:
-        """A view of the newest commit. Waits while `install` replaces the files.
+        """Opens a view of the latest commit. Waits while `install` replaces the files.
 
-        Raises NodeDraining when the store is closed, and StoreCorrupt, noting it in `corruption`, for damage that LMDB
-        finds inside the `with` statement.
+        Raises NodeDraining if the store is closed. Corruption that LMDB finds inside the `with` block is recorded in
+        `corruption`, and raised as StoreCorrupt.
         """
         with self._gate:
             self._gate.wait_for(lambda: not self._replacing)
@@ -286,7 +310,7 @@ class Store:
             with self._env.begin() as txn:
                 yield View(txn, self.tables)
         except CORRUPTION_ERRORS as error:
-            self.corruption = f"{self.path / 'data.mdb'} is damaged: {error}"
+            self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error
         finally:
             with self._gate:
@@ -294,21 +318,21 @@ class Store:
                 self._gate.notify_all()
 
     def reusable_bytes(self) -> int:
-        """The disk space that the file's free pages take. Any thread."""
+        """Returns the disk space that the file's free pages occupy. Any thread may call it."""
         with self.read() as view:
             used, page = view.used_bytes, self._env.stat()["psize"]
             length = (self._env.info()["last_pgno"] + 1) * page
             return max(0, min(length, disk_space.allocated_bytes(self.path / "data.mdb")) - used)
 
     def release_free_pages(self, wanted_bytes: int, *, within_s: float) -> int:
-        """Gives space of free pages back to the disk, and returns how much. On the writing thread, after a commit.
+        """Returns the space of free pages to the file system, and reports how many bytes were gained.
 
-        Raises OSError and StoreCorrupt.
+        Call it on the writing thread, right after a commit. Raises OSError and StoreCorrupt.
         """
         if self._write is not None:
             raise ImpossibleState("an open write transaction may be using pages that are listed as free")
-        # LMDB's own rule (mdb_find_oldest) spares the pages of every reader and of the commit before the last.
-        # The table of readers has the columns process, thread and commit.
+        # This follows LMDB's own rule (mdb_find_oldest), which spares the pages of every reader and of the commit
+        # before the last. The columns of LMDB's reader table are process, thread and transaction id.
         columns = (line.split()[-1] for line in self._env.readers().splitlines())
         oldest = min([self._env.info()["last_txnid"], *(int(commit) for commit in columns if commit.isdigit())])
         return disk_space.release_free_pages(
@@ -316,16 +340,17 @@ class Store:
         )
 
     def open_detached_view(self) -> DetachedView:
-        """A view of the newest commit for another thread. Raises NodeDraining when the store is closed."""
+        """Opens a view of the latest commit for use on another thread. Raises NodeDraining if the store is closed."""
         stack = ExitStack()
         view = stack.enter_context(self.read())
         return DetachedView(view, stack.close, lambda: self._replacing or self._closed)
 
     def copy_to(self, path: Path) -> meta_rows.StateRow:
-        """Writes a compact copy of the newest commit to a new file, synced, and says how far it is. Any thread.
+        """Writes a compacted, synced copy of the latest commit to a new file, and returns its state row. Any thread may
+        call it.
 
-        Raises OSError, also beforehand: while it copies no page of the store is used again, so that a disk without room
-        for the copy would soon have none for the store.
+        Raises OSError, also in advance if the disk lacks space for the copy. The store cannot reuse pages during a
+        copy, so it would soon run out of space too.
         """
         with self.read() as view:
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free
@@ -348,7 +373,8 @@ class Store:
                     return
         with lmdb.Environment(
             str(path),
-            # Pages are at least as full in the copy; the rest is for those that its commits leave free.
+            # The copy's pages are at least as full as the original's. The extra space is for pages that its commits
+            # free.
             map_size=2 * view.used_bytes + (1 << 30),
             subdir=False,
             lock=False,
@@ -359,10 +385,11 @@ class Store:
             copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path) -> None:
-        """Replaces everything by a file that `copy_to` made; the file is used up. On the writing thread only.
+        """Replaces the whole store with a file from `copy_to`, which is moved into place. Call it on the writing
+        thread.
 
-        Uncommitted writes are forgotten. New readers wait, and this waits for those there are. Raises StoreCorrupt
-        and leaves the store as it was when the file is damaged.
+        Uncommitted writes are discarded. The call waits for the open views, and new readers wait for the call. If the
+        file is corrupt, it raises StoreCorrupt and leaves the store unchanged.
         """
         _check_copy(path, self._map_size)
         staged = self.path / STAGED_NAME
@@ -372,7 +399,7 @@ class Store:
         with self._gate:
             self._replacing = True
             self._gate.wait_for(lambda: self._readers == 0)
-        # The store counts as closed until it is open again.
+        # If reopening fails, the store stays closed.
         self._closed = True
         try:
             self.abort()
@@ -387,7 +414,7 @@ class Store:
                 self._gate.notify_all()
 
     def close(self) -> None:
-        """Closes the store; uncommitted writes are lost. Waits for readers; later ones are refused."""
+        """Closes the store, and discards uncommitted writes. Waits for the open views, and refuses new ones."""
         with self._gate:
             self._closed = True
             self._gate.wait_for(lambda: self._readers == 0)
@@ -398,7 +425,7 @@ class Store:
         self._has_leak = False
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         try:
-            # The format is checked first, so that another version's data is left as it is.
+            # The format is checked before any other table is created, so that another release's data stays unchanged.
             meta = self._env.open_db(b"meta")
             with self._env.begin(write=True) as txn:
                 found = txn.get(meta_keys.META_FORMAT, db=meta)
@@ -416,13 +443,19 @@ class Store:
 
 
 def _map_bytes(directory: Path) -> int:
-    """The map exceeds the disk, even an enlarged one: a map fills without warning, on all nodes at one entry."""
+    """Returns a map size well above the disk's size, even if the disk is enlarged.
+
+    A smaller map would fill up without warning, and on all nodes at the same log entry.
+    """
     disks = -(-2 * shutil.disk_usage(directory).total // LEAST_MAP_BYTES)
     return min(max(disks, 1) * LEAST_MAP_BYTES, MOST_MAP_BYTES)
 
 
 def _open_environment(path: Path, map_size: int, *, is_file: bool = False, durable: bool = True) -> lmdb.Environment:
-    """Opens and checks that the file is as long as its root says."""
+    """Opens an environment, and checks that its file is as long as its meta page says.
+
+    `is_file` opens a copy, read-only.
+    """
     data = path if is_file else path / "data.mdb"
     try:
         environment = lmdb.Environment(
@@ -448,16 +481,18 @@ def _open_environment(path: Path, map_size: int, *, is_file: bool = False, durab
 
 
 def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> None:
-    """Raises OtherFormat, and StoreCorrupt for a store that names no format."""
+    """Raises OtherFormat if this release cannot run the store's level, and StoreCorrupt if the store has no format
+    number.
+    """
     found = txn.get(meta_keys.META_FORMAT, db=meta)
     if found is None:
-        raise StoreCorrupt(f"{path}: the store does not say its format")
+        raise StoreCorrupt(f"{path}: the store has no format number")
     release = txn.get(meta_keys.META_LEVEL_RELEASE, b"", db=meta).decode(errors="replace")
     check_level(path, level_of_format(int.from_bytes(found)), release)
 
 
 def level_of_copy(path: Path) -> int:
-    """The level of the state in a file that `Store.copy_to` made."""
+    """Returns the level of the state in a file from `Store.copy_to`."""
     with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
@@ -465,7 +500,7 @@ def level_of_copy(path: Path) -> int:
 
 
 def _check_copy(path: Path, map_size: int) -> None:
-    """Raises StoreCorrupt unless the file is a store with a state, OtherFormat, OSError."""
+    """Raises StoreCorrupt unless the file is a store with a state row. May also raise OtherFormat and OSError."""
     if path.stat().st_size == 0:
         raise StoreCorrupt(f"{path} is empty")
     environment = _open_environment(path, map_size, is_file=True)

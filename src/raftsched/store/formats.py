@@ -1,4 +1,7 @@
-"""The format number of a stored state. Each level has its own, so a release refuses a state that is too new for it."""
+"""Converts between the format number that a store records and the cluster's level.
+
+Each level has its own format number, so that an old release refuses a state that is too new for it.
+"""
 
 from raftsched.model import levels
 from raftsched.model.errors import OtherFormat
@@ -16,7 +19,7 @@ def level_of_format(number: int) -> int:
 
 
 def check_level(subject: object, level: int, release: str) -> None:
-    """Raises OtherFormat unless this release runs the level. `release` names one that does."""
+    """Raises OtherFormat unless this release supports the level. The error names `subject`, and suggests `release`."""
     if level > levels.HIGHEST:
         raise OtherFormat(
             f"{subject} is at level {level}, and this release runs levels up to {levels.HIGHEST}: "

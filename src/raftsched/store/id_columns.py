@@ -1,4 +1,7 @@
-"""Columns of ids: keys of 8 bytes, joined. Rows and commands carry many ids in this form."""
+"""Packs and unpacks *columns*: concatenated 8-byte big-endian ids.
+
+Rows and commands carry lists of ids in this form.
+"""
 
 import struct
 from array import array
@@ -7,27 +10,27 @@ from functools import lru_cache
 
 from raftsched.store.keys import ID_BYTES
 
-# A format for a whole column would take as long to compile as to use.
+# Columns are split in batches of this size, since compiling a format for a whole column takes as long as using it.
 _SPLIT_AT_ONCE = 64
 
 
 def pack_ids(ids: Sequence[int]) -> bytes:
-    """A column of ids."""
+    """Packs ids into a column."""
     return struct.pack(f">{len(ids)}Q", *ids)
 
 
 def unpack_ids(column: bytes) -> tuple[int, ...]:
-    """The ids of a column whose length is a multiple of 8."""
+    """Returns the ids in a column, whose length must be a multiple of 8."""
     return struct.unpack(f">{len(column) // ID_BYTES}Q", column)
 
 
 def split_ids(column: bytes) -> list[bytes]:
-    """The keys of a column."""
+    """Splits a column into 8-byte keys."""
     return split(column, ID_BYTES)
 
 
 def split(column: bytes | bytearray, width: int) -> list[bytes]:
-    """The pieces of a column of `width` bytes each; far cheaper than slicing it piece by piece."""
+    """Splits a column into pieces of `width` bytes. This is much faster than slicing it piece by piece."""
     count = len(column) // width
     if count <= _SPLIT_AT_ONCE:
         return list(_pieces(width, count).unpack(column))
@@ -44,12 +47,12 @@ def _pieces(width: int, count: int) -> struct.Struct:
 
 
 def interleave(first: bytes, second: bytes) -> bytes:
-    """Joins two columns of 8 bytes into one of 16."""
+    """Interleaves two columns of 8-byte values into one column of 16-byte pairs."""
     pairs = array("Q", first + second)
     pairs[0::2], pairs[1::2] = array("Q", first), array("Q", second)
     return pairs.tobytes()
 
 
 def pack_id_range(first: int, count: int) -> list[bytes]:
-    """The keys of `count` consecutive ids."""
+    """Returns the keys of `count` consecutive ids, starting at `first`."""
     return split_ids(struct.pack(f">{count}Q", *range(first, first + count)))

@@ -1,4 +1,4 @@
-"""Packs and joins ranges of consecutive ids, with next to no work for each id."""
+"""Fast helpers for ranges of consecutive ids, which avoid a Python operation for each id."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -7,14 +7,14 @@ from operator import eq, sub
 
 from raftsched.store import id_columns, keys
 
-# Ids that differ in their last byte alone.
+# The number of ids that differ only in their last byte.
 _PAGE = 256
 _LAST_BYTES = bytes(range(_PAGE))
 _LAST_BYTE_EACH = id_columns.split(_LAST_BYTES, 1)
 
 
 def column_of(first: int, count: int) -> bytes:
-    """The column of `count` ids from `first` on."""
+    """Returns the packed column of `count` consecutive ids, starting at `first`."""
     if count == 1:
         return keys.pack_id(first)
     pages = []
@@ -29,13 +29,13 @@ def column_of(first: int, count: int) -> bytes:
 
 
 def consecutive_keys(key: bytes, count: int) -> list[bytes]:
-    """`count` keys from this one on. They must differ in their last byte alone."""
+    """Returns `count` consecutive keys, starting at `key`. They must differ only in their last byte."""
     start, first = key[:-1], key[-1]
     return [start + last for last in _LAST_BYTE_EACH[first : first + count]]
 
 
 def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Joins each range (first id, end) with the next, if that begins at its end."""
+    """Merges each (first, end) range with the next one, if that begins where it ends."""
     found: list[tuple[int, int]] = []
     start = stop = 0
     for first, end in ranges:
@@ -48,7 +48,10 @@ def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 
 
 def stretches(ids: Sequence[int], fewest: int) -> list[tuple[int, int]]:
-    """The start and stop of each slice of these different ids in which at least `fewest` are consecutive."""
+    """Returns (start, stop) for each slice of `ids` that is a run of at least `fewest` consecutive ids.
+
+    All are distinct.
+    """
     if len(ids) < fewest:
         return []
     if isinstance(ids, range) or (ids[-1] - ids[0] + 1 == len(ids) and sorted(ids) == list(ids)):

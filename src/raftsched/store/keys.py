@@ -1,6 +1,8 @@
-"""How keys of each table are packed: big-endian throughout, so that byte order is numeric order.
+"""Builds and parses the keys of the store's tables.
 
-An id alone is 8 bytes. Lanes have their keys in queues/lane_keys.py, and the table `meta` in meta/meta_keys.py.
+All numbers are big-endian, so byte order equals numeric order. The key of a job, an execution or a session is its
+8-byte id. A comment of the form `table: (key) -> value` gives a layout, and rows.py has most of the values. The keys of
+the ready queue are in queues/lane_keys.py, and those of the table `meta` in meta/meta_keys.py.
 """
 
 import hashlib
@@ -9,16 +11,16 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 SHARDS = 32
-# Jobs whose ids have the same quotient by this are neighbours.
+# Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a row of the due index.
 ADJACENT_IDS = 64
 ID_BYTES = 8
 SMALL_ID_BYTES = 4
-# Keys of limits and of interned texts: one byte for the scope or kind, then the text.
+# The keys of limits and of interned names have one byte for the scope or kind, and then the text.
 KIND, AFTER_KIND = 0, slice(1, None)
-# Times are milliseconds since the epoch, from 0 and below this (the year 10889): their first two bytes are zero.
+# Times are milliseconds since the epoch, from 0 to below this (the year 10889), so their first two bytes are zero.
 MAX_MS = 1 << 48
 MAX_ID = (1 << 64) - 1
-# LMDB's limit.
+# LMDB's limit on the length of a key.
 MAX_KEY_BYTES = 511
 
 _ID = struct.Struct(">Q")
@@ -36,20 +38,21 @@ pack_small_id = _SMALL_ID.pack
 
 
 def unpack_id(key: bytes) -> int:
-    """The id of an 8-byte key."""
+    """Returns the id in an 8-byte key."""
     return int(_ID.unpack(key)[0])
 
 
 def unpack_small_id(key: bytes) -> int:
-    """The id of a 4-byte key."""
+    """Returns the id in a 4-byte key."""
     return int(_SMALL_ID.unpack(key)[0])
 
 
-# due: (shard u16, due_ms u64, execution u64, job u64) -> its kind, see rows.py. execution: 0 unless it is a retry. The
-# shard leads, so that the earliest row of a shard is one seek and its due rows one range. Jobs that are due at one time
-# follow each other, with no retry between them.
+# due: (shard u16, due_ms u64, execution u64, job u64) -> the row's kind, see rows.py
+# This is the due index. `execution` is 0 unless the row is a retry. The shard comes first, so a shard's earliest row
+# takes one seek, and its due rows form one range. Jobs that are due at the same time are contiguous, with no retry
+# between them.
 DUE_SHARD = slice(0, 2)
-# Shard and time.
+# The shard and the due time together.
 DUE_PLACE = slice(0, 10)
 DUE_MS = slice(2, 10)
 DUE_EXECUTION = slice(10, 18)
@@ -59,7 +62,7 @@ NO_EXECUTION = bytes(ID_BYTES)
 
 
 def shard_of(job: int) -> int:
-    """The shard of a job: neighbours share one, so that a shard's batch touches few pages."""
+    """Returns a job's shard. Adjacent jobs share one, so that firing a batch from one shard touches few pages."""
     return job // ADJACENT_IDS % SHARDS
 
 
@@ -68,17 +71,17 @@ def due(job: int, due_ms: int, execution: int = 0) -> bytes:
 
 
 def due_shard(shard: int) -> bytes:
-    """Prefix of all due rows of one shard."""
+    """Returns the prefix of all due rows of one shard."""
     return _SHARD.pack(shard)
 
 
 def due_from(shard: int, due_ms: int) -> bytes:
-    """Sorts before every due row of the shard at or after `due_ms`."""
+    """Returns a key that sorts just before the shard's rows that are due at `due_ms`."""
     return _DUE.pack(shard, due_ms, 0, 0)
 
 
 def due_until(shard: int, due_ms: int) -> bytes:
-    """Sorts after every due row of the shard at or before `due_ms` and before all later ones."""
+    """Returns a key that sorts just after the shard's rows that are due at `due_ms`."""
     return _DUE.pack(shard, due_ms + 1, 0, 0)
 
 
@@ -91,41 +94,44 @@ def limit(scope: int, name: str) -> bytes:
     return bytes((scope,)) + name.encode()
 
 
-# leases: (session u64, token u64); the same 16 bytes stand in the execution row (rows.EXECUTION_LEASE).
+# leases: (session u64, token u64) -> rows.LeaseRow. A leased execution's row has the same 16 bytes as EXECUTION_LEASE.
 def lease(session: int, token: int) -> bytes:
     return _PAIR.pack(session, token)
 
 
 def unpack_pair(key: bytes) -> tuple[int, int]:
-    """Both numbers of a leases or skipped key."""
+    """Returns the two numbers of a 16-byte key, such as a key of `leases` or `skipped`."""
     first, second = _PAIR.unpack(key)
     return first, second
 
 
-# attempts: (execution u64, token u64) -> attempt_rows.AttemptRow; tokens ascend with the leases.
+# attempts: (execution u64, token u64) -> attempt_rows.AttemptRow. Tokens ascend, so attempts sort oldest first.
 def attempt(execution_key: bytes, token: int) -> bytes:
     return execution_key + _ID.pack(token)
 
 
-# A time and 32 bytes: in dedup and idempotency, see state/rules/timed_keys.py.
+# The length of a time followed by a 32-byte key. `dedup` and `idempotency` expire rows by such keys; see
+# state/rules/timed_keys.py.
 TIMED_KEY_BYTES = 40
 
 
-# skipped: (job u64, first scheduled_for_ms u64)
+# skipped: (job u64, first scheduled_for_ms u64) -> rows.SkippedRow
 def skipped(job: int, scheduled_for_ms: int) -> bytes:
     return _PAIR.pack(job, scheduled_for_ms)
 
 
-# deadlines: (kind u8, time u64, a u64, b u64)
-# SESSION_EXPIRY: (expiry_ms, session, 0) -> empty.
-# RUN_TIMEOUT: (leased_ms + run_timeout_ms, session, token) -> run_timeout_ms u64; for all of the block that have it.
-# START_DEADLINE: (scheduled_for_ms + start_deadline_ms, execution, 0), or (that, job, its place in the overlap queue)
-# -> empty.
+# deadlines: (kind u8, time u64, a u64, b u64) -> a value that depends on the kind. By kind, (time, a, b) are:
+# SESSION_EXPIRY: (expiry_ms, session, 0) -> empty
+# RUN_TIMEOUT: (leased_ms + run_timeout_ms, session, token) -> run_timeout_ms u64. One row covers all executions of the
+# lease that have this timeout.
+# START_DEADLINE: (scheduled_for_ms + start_deadline_ms, execution, 0) -> empty. For an occurrence that waits in an
+# overlap queue, a and b are the job and the position in that queue.
 SESSION_EXPIRY = 1
 RUN_TIMEOUT = 2
 # BACKFILL: (when its next step is due, backfill, 0) -> empty
-# DELETION: (when the job was deleted, job, 0) -> the newest of its executions that are left u64
-# CANCELLED: (when the job was cancelled, job, 0) -> empty; for jobs that have no execution to go with.
+# DELETION: (when the job was deleted, job, 0) -> the newest execution that is left to remove u64
+# CANCELLED: (when the job was cancelled, job, 0) -> empty. Retention usually removes a job with its last execution;
+# this row lets it find a job that has none.
 START_DEADLINE = 3
 DELETION = 4
 BACKFILL = 5
@@ -137,13 +143,13 @@ def deadline(kind: int, time_ms: int, a: int, b: int = 0) -> bytes:
 
 
 def unpack_deadline(key: bytes) -> tuple[int, int, int, int]:
-    """(kind, time_ms, a, b)."""
+    """Returns (kind, time_ms, a, b)."""
     kind, time_ms, a, b = _DEADLINE.unpack(key)
     return kind, time_ms, a, b
 
 
-# ticks: (schedule u32, tick_ms u64) -> number u64, ascending: the difference of two counts the ticks between them,
-# also those that the table does not hold any more, or never did.
+# ticks: (schedule u32, tick_ms u64) -> number u64
+# The numbers ascend, so the difference of two counts the ticks between them, including ticks that are not stored.
 def tick(schedule: int, tick_ms: int) -> bytes:
     return _TICK.pack(schedule, tick_ms)
 
@@ -153,7 +159,7 @@ def unpack_tick(key: bytes) -> tuple[int, int]:
     return schedule, tick_ms
 
 
-# starved: (schedule u32, job u64) -> empty
+# awaiting_ticks: (schedule u32, job u64) -> empty. The job waits for the leader to extend its schedule's tick table.
 AWAITING_TICKS_JOB = slice(4, 12)
 
 
@@ -161,13 +167,13 @@ def awaiting_ticks(schedule: int, job: int) -> bytes:
     return _AWAITING_TICKS.pack(schedule, job)
 
 
-# calendars: namespace, a zero byte, name -> rows.CALENDAR and a serialized raftsched.v1.Calendar. In order of name.
+# calendars: (namespace, a zero byte, name) -> rows.CALENDAR, then a serialized raftsched.v1.Calendar
 def calendar(namespace: str, name: str) -> bytes:
     return namespace.encode() + b"\x00" + name.encode()
 
 
 def calendars_of(namespace: str) -> bytes:
-    """Prefix of a namespace's calendars."""
+    """Returns the prefix of a namespace's calendars."""
     return namespace.encode() + b"\x00"
 
 
@@ -177,17 +183,18 @@ def dead_letter(namespace: int, dead_ms: int, execution: int) -> bytes:
 
 
 def unpack_dead_letter(key: bytes) -> tuple[int, int, int]:
-    """(namespace, dead_ms, execution)."""
+    """Returns (namespace, dead_ms, execution)."""
     namespace, dead_ms, execution = _DEAD_LETTER.unpack(key)
     return namespace, dead_ms, execution
 
 
-# interned: (kind u8, utf-8) -> u32 id, and (kind + 128 u8, u32 id) -> utf-8.
+# interned: (kind u8, name utf-8) -> id u32, and in reverse (kind + 128 u8, id u32) -> name utf-8
+# Names are stored once here, and other rows refer to them by id. The kinds follow.
 NAMESPACE = 1
 QUEUE = 2
 TENANT = 3
 HANDLER = 4
-# A namespace, a zero byte and the key.
+# The text of a concurrency key is its namespace, a zero byte and the key.
 CONCURRENCY_KEY = 5
 MAX_INTERNED_BYTES = MAX_KEY_BYTES - 1
 
@@ -204,7 +211,8 @@ def unpack_interned_text(key: bytes) -> tuple[int, int]:
     return key[0] - 128, unpack_small_id(key[1:])
 
 
-# extras: (job u64, kind u8, and more for some kinds) -> data that few jobs have, see rows.py
+# extras: (job u64, kind u8, and a suffix for some kinds) -> optional data that few jobs have. rows.py explains each
+# kind.
 EXTRA_RUNS = 1
 EXTRA_WAITING = 2
 EXTRA_PAUSE = 3
@@ -224,7 +232,7 @@ EXTRA_READERS = 16
 EXTRA_RETIREMENT = 17
 EXTRA_PREDECESSOR = 18
 EXTRA_COMPLETED_PAUSE = 19
-# The highest of these.
+# The highest kind of extra.
 EXTRA_LAST = 19
 
 
@@ -233,28 +241,31 @@ def extra(job_key: bytes, kind: int) -> bytes:
 
 
 def extra_waiting(job_key: bytes, place: int) -> bytes:
-    """An occurrence in the job's overlap queue; the lowest place is the first."""
+    """Returns the key of an occurrence in the job's overlap queue. The lowest `place` is the head of the queue."""
     return extra(job_key, EXTRA_WAITING) + pack_id(place)
 
 
 def extra_out_of_order(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
-    """An execution that was started beside the schedule, hence is out of order among those of its job."""
+    """Returns the key that lists an execution whose scheduled time is out of order in its job's history, such as a
+    backfill's.
+    """
     return extra(job_key, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
 
 
 def extra_gap(job_key: bytes, execution_key: bytes) -> bytes:
-    """An execution that is not kept any more, whereas older ones are."""
+    """Returns the key that bridges a gap in a job's history, where an execution was removed but older ones remain."""
     return extra(job_key, EXTRA_GAP) + execution_key
 
 
-# unfinished: (job u64, execution u64) -> empty. For jobs whose overlap policy asks for it, and those of META_TRACKED.
+# unfinished: (job u64, execution u64) -> empty
+# It lists the unfinished executions of jobs whose overlap policy needs them, and of jobs flagged with META_TRACKED.
 def unfinished(job_key: bytes, execution_key: bytes) -> bytes:
     return job_key + execution_key
 
 
-# Texts that may be longer than a key are found by their hash.
+# A text that may be too long for a key is stored under its hash.
 def digest_key(parts: Iterable[bytes]) -> bytes:
-    """32 bytes for a sequence of byte strings; each is preceded by its length, so that none runs into the next."""
+    """Returns a 32-byte hash of byte strings. Each is prefixed with its length, so their boundaries affect the hash."""
     hashed = hashlib.blake2b(digest_size=32)
     for part in parts:
         hashed.update(_SMALL_ID.pack(len(part)))
@@ -263,55 +274,62 @@ def digest_key(parts: Iterable[bytes]) -> bytes:
 
 
 def job_name(namespace: str, name: str) -> bytes:
-    """names: -> job u64, the newest that took the name."""
+    """Returns a key of the table `names`. Its value is the id of the newest job that took the name."""
     return digest_key((namespace.encode(), name.encode()))
 
 
 IDEMPOTENCY_BYTES = 32
 
 
-# idempotency: also (when it was put there u64, one of the keys below) -> empty.
+# idempotency, for expiry: (time of insertion u64, one of the keys below) -> empty
 def idempotency_time(time_ms: int, key: bytes) -> bytes:
-    """`key` b"" sorts before every key that was put there then."""
+    """Returns the key in the expiry index. With `key` b"", it sorts before every key inserted at that time."""
     return _ID.pack(time_ms) + key
 
 
 def idempotency(namespace: str, key: str) -> bytes:
-    """idempotency: -> rows.IDEMPOTENCY."""
+    """Returns the key of a create's idempotency key in the table `idempotency`. Its value is rows.IDEMPOTENCY."""
     return digest_key((namespace.encode(), key.encode()))
 
 
 def trigger(job_key: bytes, key: str) -> bytes:
-    """idempotency: -> rows.TRIGGERED. Three parts, hence none of the keys that `idempotency` makes."""
+    """Returns the key of a trigger's idempotency key in the table `idempotency`. Its value is rows.TRIGGERED.
+
+    It hashes three parts, so it cannot collide with a key from `idempotency`, which hashes two.
+    """
     return digest_key((b"trigger", job_key, key.encode()))
 
 
-# A few distinct values keep coming.
+# Cached, because the same few profiles and schedules recur in most commands.
 @lru_cache(maxsize=16_384)
 def content(serialized: bytes) -> bytes:
-    """profile_ids, schedule_ids: serialized message -> u32 id."""
+    """Returns the key of a serialized message in `profile_ids` or `schedule_ids`.
+
+    Its value is the interned id (u32).
+    """
     return digest_key((serialized,))
 
 
-# edges: (upstream job u64, downstream job u64) -> empty; (upstream job u64, 0) -> rows.EDGES_* while it has any.
+# edges: (upstream job u64, downstream job u64) -> empty
+# edges: (upstream job u64, 0) -> dependency_rows.EDGES_ONCE or EDGES_RECURRING, while the job has downstreams
 def edge(upstream: bytes, downstream: bytes) -> bytes:
     return upstream + downstream
 
 
 def edges_of(upstream: bytes) -> bytes:
-    """The row that says that a job has downstream jobs; it comes before those of its edges."""
+    """Returns the key of the row that says that a job has downstreams. It sorts before the job's edges."""
     return upstream + NO_JOB
 
 
-# waits: of jobs that depend on others; what the rows hold is said in dependency_rows.py
+# waits: the progress of dependent jobs. dependency_rows.py has the values.
 #   (downstream job u64) -> Wait
 #   (downstream job u64, instance u64) -> Instance
 #   (downstream job u64, instance u64, upstream job u64) -> Outcome
 #   (downstream job u64, LAST_ID) -> Kept
-#   (downstream job u64, LAST_ID, place u8, instance u64) -> b"": the instance is in the list of that Place
-#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> b"": work of the kind EXCLUDED waits
-#   (0 u64, number u64) -> Work: what is to be told to downstream jobs, in order
-# The instance is the scheduled_for_ms that a tick hands down, 0 for what has no tick.
+#   (downstream job u64, LAST_ID, place u8, instance u64) -> empty: lists the instance under that Place
+#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> empty: an EXCLUDED item for these ticks is queued
+#   (0 u64, number u64) -> Work: the dependency work queue, in order
+# An instance is identified by the scheduled_for_ms of the upstream's tick, or by 0 if no upstream recurs.
 NO_JOB = bytes(ID_BYTES)
 LAST_ID = _ID.pack(MAX_ID)
 NO_INSTANCE = bytes(ID_BYTES)
@@ -337,7 +355,7 @@ def workflow_node(workflow: int, position: int) -> bytes:
 
 
 def after_prefix(prefix: bytes) -> bytes | None:
-    """The least key greater than every key with this prefix; None when there is none."""
+    """Returns the smallest key that is greater than every key with this prefix, or None if there is none."""
     stripped = prefix.rstrip(b"\xff")
     if not stripped:
         return None

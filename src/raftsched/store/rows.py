@@ -1,7 +1,8 @@
-"""Layouts of stored rows, and the functions that change the rows of jobs and executions.
+"""The layouts of the main tables' values, and the functions that change the rows of jobs and executions.
 
-A row is a fixed head, then a tail of varying length; numbers are big-endian. Fields that change together lie side by
-side, so a batch replaces one named slice of each row. Other layouts are in the `*_rows.py` files beside this one.
+A row is a fixed-size head followed by a tail of varying length, with big-endian numbers. Fields that change together
+are adjacent, so a batch replaces one named slice of each row without decoding it. In the layout comments, a number
+before a field is its offset. The `*_rows.py` modules in the subpackages have the other layouts.
 """
 
 import struct
@@ -11,9 +12,9 @@ from dataclasses import dataclass, field
 # jobs: job -> row
 #   0 state u8 | 1 last_execution u64 | 9 scheduled_for_ms u64 | 17 payload_bytes u32 | 21 profile u32
 #   25 schedule u32 (0: one-off) | 29 created_ms u64 | 37 cancelled_ms u64 | 45 name: u16 length, utf-8
-#   then labels, each: u8 length, key, u16 length, value (utf-8), in order of key.
-# scheduled_for_ms: of the occurrence that waits in due; of the newest one once a one-off has fired; the last one
-# that was fired or skipped while JOB_AWAITING_TICKS.
+#   then the labels in order of key, each: u8 length, key, u16 length, value (utf-8)
+# scheduled_for_ms is the time of the occurrence that waits in the due index. For a one-off that has fired, it is that
+# of the newest occurrence. In JOB_AWAITING_TICKS, it is the last tick that was fired or skipped.
 JOB = struct.Struct(">BQQIIIQQH")
 JOB_STATE = 0
 JOB_LAST_EXECUTION = slice(1, 9)
@@ -24,57 +25,59 @@ JOB_SCHEDULE = slice(25, 29)
 JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
-# Spans of fields, for batches and the etag. An execution's row repeats JOB_EXECUTION_HEAD after the job's key.
+# Slices over several fields, for batches and the etag. A new execution's row copies JOB_EXECUTION_HEAD after the job's
+# key.
 JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
 JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
 JOB_AFTER_LAST_EXECUTION = slice(JOB_LAST_EXECUTION.stop, None)
 JOB_AFTER_SCHEDULED_FOR = slice(JOB_SCHEDULED_FOR.stop, None)
 JOB_NAME_AND_LABELS = slice(JOB_NAME_BYTES.start, None)
-# JOB_SCHEDULE, JOB_PAYLOAD_BYTES and JOB_NAME_BYTES of a job without one.
+# The values of JOB_SCHEDULE, JOB_PAYLOAD_BYTES and JOB_NAME_BYTES for a job without a schedule, payload or name.
 NO_SCHEDULE, NO_PAYLOAD, NO_NAME = bytes(4), bytes(3), bytes(2)
 
-# A due row waits for its time.
+# The stored states of a job follow. In this state, the job's next occurrence waits in the due index.
 JOB_WAITING = 1
 # A one-off that has fired: its outcome is in its last execution.
 JOB_FIRED = 2
-# A recurring job whose schedule's tick table has run out; a row in starved waits for more ticks.
+# A cron job whose tick table has run out. It is listed in the table `awaiting_ticks` until the leader adds ticks.
 JOB_AWAITING_TICKS = 3
 JOB_CANCELLED = 4
-# A job that waits for those it depends on; one with a tick for each run stays so (see dependency_rows.py).
+# A job that waits for its upstreams. If an upstream recurs, the job keeps this state while it runs.
 JOB_BLOCKED = 7
-# A job that runs once, and whose rule cannot be met any more unless an upstream's dead letter is replayed; or one with
-# a tick for each run, and no upstream that brings another.
+# A one-off whose dependency rule cannot be met unless an upstream's dead letter is replayed; or a job that ran for its
+# upstreams' ticks, once none of them will tick again.
 JOB_UPSTREAM_FAILED = 8
-# Nothing waits in due; an extra says since when, and scheduled_for_ms is that of the occurrence that would wait.
-# With a row in starved it is the last one that was fired or skipped, as while JOB_AWAITING_TICKS.
+# A paused job has no row in the due index, and EXTRA_PAUSE records the pause. scheduled_for_ms is the time of its next
+# occurrence; if the job is also listed in `awaiting_ticks`, it is the last tick that was fired or skipped.
 JOB_PAUSED = 5
-# A job that waits for those it depends on, and is paused: their ends are counted, and nothing follows from them yet.
+# A paused dependent job. Its upstreams' outcomes are still counted, but do not start it yet.
 JOB_BLOCKED_PAUSED = 9
 PAUSED_STATES = (JOB_PAUSED, JOB_BLOCKED_PAUSED)
-# A job with a schedule has a next tick in these states.
+# In these states, a job with a schedule still has ticks to come.
 TICKING_STATES = (JOB_WAITING, JOB_AWAITING_TICKS, JOB_PAUSED)
-# A recurring job that is through: its schedule has ended, or it has run max_runs times.
+# A recurring job whose schedule has ended, or that has run max_runs times.
 JOB_COMPLETED = 6
 
-# due: kind u8; in a row that stands for several neighbours, that of the key and those after it: count u8
+# due: key -> kind u8 (a one-off's occurrence, a recurring job's tick, or a retry), and optionally count u8
+# With a count, the row covers that many jobs with consecutive ids, starting at the job in its key.
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"
 DUE_KIND = slice(0, 1)
 DUE_COUNT = 1
 
-# execution_columns: (execution >> 6) -> those of the chunk that are kept as columns, see executions/columns.py
-# executions: execution -> row, of those that are not
+# execution_columns: (execution >> 6) -> the executions of that chunk that are stored as columns (executions/columns.py)
+# executions: execution -> row, for all other executions
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
-#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; with the three flags below)
+#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the three flags below)
 #   25 payload_bytes u24 | 28 profile u32
 #   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
-#   44 attempt u16 (the newest begun, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
+#   44 attempt u16 (the latest attempt, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
 #   71 started_ms u64 | 79 ended_ms u64
-# and only once it has failed or was replayed:
-#   87 changed_ms u64 (in FAILED, SNOOZED: when the next attempt is due; in DEAD_LETTER: when it became one)
-#   95 replayed_as u64, or DISCARDED | 103 first_began_ms u64 (lease of the first attempt that failed or was lost)
+# The tail, or "extra", exists only once the execution has failed or was replayed:
+#   87 changed_ms u64 (FAILED, SNOOZED: when the next attempt is due; DEAD_LETTER: when it became a dead letter)
+#   95 replayed_as u64, or DISCARDED | 103 first_began_ms u64 (when the first failed or lost attempt was leased)
 #   111 error utf-8
 EXECUTION = struct.Struct(">QQQIIQHBBHQQQBQQ")
 EXECUTION_BYTES = EXECUTION.size
@@ -82,11 +85,11 @@ EXECUTION_JOB = slice(0, 8)
 EXECUTION_PREVIOUS = slice(8, 16)
 EXECUTION_SCHEDULED_FOR = slice(16, 24)
 EXECUTION_CAUSE = 24
-# The execution's payload stands in execution_payloads, and is not its job's.
+# The execution has its own payload, in the table `execution_payloads`, instead of its job's.
 OWN_PAYLOAD = 0x40
-# That payload was its job's until an update changed the job's. From level 3 on.
+# That own payload is the job's former payload, saved when an update replaced it. From level 3 on.
 OLD_PAYLOAD = 0x20
-# A caller wants the execution cancelled and its worker was told: it ends CANCELLED unless it succeeds.
+# A cancel was requested, and the worker was notified. The execution ends as CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
 CAUSE_BITS = 0x1F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
@@ -96,7 +99,7 @@ EXECUTION_FAILURES = slice(40, 42)
 EXECUTION_SUSPICION = 42
 EXECUTION_LOST_LEASES = slice(43, 44)
 EXECUTION_ATTEMPT = slice(44, 46)
-# Session and token: the key of the lease block.
+# The session and the token, which together are the key of the lease.
 EXECUTION_LEASE = slice(46, 62)
 EXECUTION_TOKEN = slice(54, 62)
 EXECUTION_LEASED_MS = slice(62, 70)
@@ -110,8 +113,8 @@ EXECUTION_ERROR = slice(111, None)
 EXECUTION_EXTRA = struct.Struct(">QQQ")
 
 
-# leases: (session, token) -> leased_ms u64, n u16, m u16, n × run_timeout_ms u64 (each with a deadline row),
-#   m × (profile u32, how many of the executions have it u32), execution ids u64
+# leases: (session, token) -> leased_ms u64, n u16, m u16, n × run_timeout_ms u64 (each has a row in `deadlines`),
+#   m × (profile u32, number of executions with that profile u32), then the execution ids u64 each
 LEASE_HEAD = struct.Struct(">QHH")
 
 
@@ -120,41 +123,43 @@ LEASE_HEAD = struct.Struct(">QHH")
 SESSION = struct.Struct(">BQQQQQ")
 _SESSION_OPEN, _SESSION_DRAINING = 1, 2
 
-# workflows: workflow -> number of steps u32, number of them whose jobs have not been removed u32
+# workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
 
-# results: execution -> what its handler returned, where that is not empty
+# results: execution -> the result that its handler returned; absent if that is empty
 
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")
 
-# meta: META_RECLAIM, META_RECLAIM_ASIDE: phase u8 (state/commands/retention.py), then the key of its table to go on at
+# meta: META_RECLAIM, META_RECLAIM_ASIDE -> phase u8 (state/commands/retention.py), then the key at which it resumes
 RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
-# META_RETENTION: least age in ms u64 (0: none), whether a number of executions is asked for u8
+# meta: META_RETENTION -> the shortest age in ms u64 (0: none), whether any profile limits the number of executions u8
 RETENTION = struct.Struct(">QB")
 
-# extras, by kind; all that are absent are 0, or none:
-#   EXTRA_RUNS: occurrences of the schedule that were started, or wait to be, u64; for jobs with max_runs
-#   EXTRA_WAITING: scheduled_for_ms u64, cause u8, profile u32 (0: the job's own), and with OWN_PAYLOAD its payload
-#   EXTRA_PAUSE: paused_ms u64, resumed_ms u64 (0 while paused), note utf-8
-#   EXTRA_RETENTION: the oldest execution that is kept u64 (0: all), the newest when that was found u64, where the
-#     search for it goes on u64 (0: nowhere), how many were counted until there, or have come since it was found, u32,
-#     how many were to be kept u32
-#   EXTRA_FAILURES_IN_A_ROW: dead letters since the last success u32
-#   EXTRA_LAST_TRIGGER: scheduled_for_ms u64 of the newest execution that was triggered
-#   EXTRA_PACED: due_ms u64 of the job's due row, where catch-up moved it
-#   EXTRA_COMPLETED_PAUSE: paused_ms u64 of the pause that holds the overlap queue and backfill of a COMPLETED job
-#   EXTRA_WORKFLOW: workflow u64
-#   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
-#   EXTRA_OUT_OF_ORDER: empty
-#   EXTRA_GAP: the execution u64 to go on at, see state/rules/executions/gaps.py
-#   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
-#   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
-#   EXTRA_READERS, then an execution: the follower u64 to go on at, see state/rules/dependencies/result_readers.py
-#   EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/retirement_flags.py
-#   EXTRA_DELAYED: the time u64 that the delay of a one-off came to; a rewind of the clock moves it
-#   EXTRA_PASSED: an execution u64 that retention may remove if nothing before it is under way, and where the search for
-#     that goes on u64
+# extras: the optional data of a job, by kind. An absent row means 0, or none.
+# * EXTRA_RUNS: the number of scheduled occurrences that have started or are queued, u64. Only for jobs with max_runs.
+# * EXTRA_WAITING: an occurrence in the overlap queue: scheduled_for_ms u64, cause u8, profile u32 (0: the job's), and
+#   with OWN_PAYLOAD its payload.
+# * EXTRA_PAUSE: paused_ms u64, resumed_ms u64 (0 while paused), note utf-8.
+# * EXTRA_RETENTION: the state of the count for max_executions (state/rules/retention/max_executions.py): the oldest
+#   execution to keep u64 (0: all), the job's newest execution at that count u64, the execution at which an unfinished
+#   count resumes u64 (0: none), the executions counted so far or added since u32, the value of max_executions u32.
+# * EXTRA_FAILURES_IN_A_ROW: the number of dead letters since the last success, u32.
+# * EXTRA_LAST_TRIGGER: the scheduled_for_ms of the newest triggered execution, u64.
+# * EXTRA_PACED: the due_ms of the job's row in the due index, u64, if the catch-up interval has postponed it.
+# * EXTRA_COMPLETED_PAUSE: paused_ms u64 of a pause that stops the overlap queue and backfill of a COMPLETED job.
+# * EXTRA_WORKFLOW: the workflow of which the job is a step, u64.
+# * EXTRA_TICK_NUMBER: the number (see the table `ticks`) of a paused job's next tick, u64.
+# * EXTRA_OUT_OF_ORDER: empty; see keys.extra_out_of_order.
+# * EXTRA_GAP: the execution at which the history continues after a gap, u64; see state/rules/executions/gaps.py.
+# * EXTRA_SCHEDULED_SINCE: the time up to which the job followed an earlier schedule, u64. Absent if it had no other.
+# * EXTRA_UNSEARCHED: empty. Any number of executions may be unfinished from before a change of the overlap policy.
+# * EXTRA_READERS, then an execution: the downstream job u64 at which the scan for readers of its result resumes; see
+#   state/rules/dependencies/result_readers.py.
+# * EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/retirement_flags.py.
+# * EXTRA_DELAYED: the time u64 to which a one-off's delay was resolved. A rewind of the clock moves it.
+# * EXTRA_PASSED: an execution u64 that retention may remove if no older one is unfinished, and the execution u64 at
+#   which that check resumes.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
@@ -162,15 +167,15 @@ PAUSE = struct.Struct(">QQ")
 #   serialized internal.v1.Profile
 PROFILE = struct.Struct(">IIIII")
 
-# schedules: schedule -> jobs that are not cancelled u64, serialized internal.v1.Schedule
+# schedules: schedule -> number of jobs that use it and are not cancelled u64, serialized internal.v1.Schedule
 SCHEDULE = struct.Struct(">Q")
 
-# calendars: version u64 (the index of the entry that put it), then a serialized raftsched.v1.Calendar
+# calendars: key -> version u64 (the index of the log entry that wrote it), serialized raftsched.v1.Calendar
 CALENDAR = struct.Struct(">Q")
 
 
-# idempotency: -> fingerprint 16 bytes, first job u64, number of jobs u32 (their ids are consecutive), created_ms u64
-#   and for a trigger -> fingerprint 16 bytes, execution u64 (0: none was started), scheduled_for_ms u64, skipped u8
+# idempotency, for a create: fingerprint 16 bytes, first job u64, number of jobs u32 (consecutive ids), created_ms u64
+# idempotency, for a trigger: fingerprint 16 bytes, execution u64 (0: none started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")
 
@@ -178,7 +183,7 @@ IDEMPOTENCY = struct.Struct(">16sQIQ")
 TEXT_LENGTH = struct.Struct(">H")
 
 
-# replayed_as of a dead letter that was discarded: no execution has that id.
+# The value of `replayed_as` for a dead letter that was discarded. No execution has this id.
 DISCARDED = (1 << 64) - 1
 
 
@@ -239,12 +244,12 @@ def job_name(job_row: bytes) -> str:
 
 
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
-    """Name and labels: they follow the head, which holds the name's length."""
+    """Packs a job's name and labels. The name's length is not included, because it belongs to the row's head."""
     return name.encode() + b"".join([pack_labels(key.encode(), [value.encode()])[0] for key, value in sorted(labels)])
 
 
 def pack_labels(key: bytes, values: Iterable[bytes]) -> list[bytes]:
-    """One label of many jobs, as it stands in each job's tail."""
+    """Packs one label for many jobs: returns the stored form of `key` with each of the `values`."""
     head, pack_length = bytes((len(key),)) + key, TEXT_LENGTH.pack
     return [head + pack_length(len(value)) + value for value in values]
 
@@ -270,7 +275,8 @@ class ExecutionRow:
     status: int
     started_ms: int
     ended_ms: int
-    # 0 unless it has failed: when the next attempt is due, or when it became a dead letter.
+    # This and the next three fields are the row's tail. `changed_ms` is when the next attempt is due, or when the
+    # execution became a dead letter.
     changed_ms: int = 0
     replayed_as: int = 0
     first_began_ms: int = 0
@@ -295,12 +301,12 @@ class ExecutionRow:
 
 
 def cause_of(execution_row: bytes) -> int:
-    """A value of raftsched.v1.ExecutionCause; 0 stands for the schedule."""
+    """Returns the execution's raftsched.v1.ExecutionCause, without the flags. 0 means the job's schedule."""
     return execution_row[EXECUTION_CAUSE] & CAUSE_BITS
 
 
 def number_at(row: bytes, part: slice) -> int:
-    """The number in a field of a row; 0 when the row ends before the field."""
+    """Returns the number in a field of a row, or 0 if the row ends before that field."""
     return int.from_bytes(row[part])
 
 
@@ -316,7 +322,7 @@ def changed_job(
     created_ms: int | None = None,
     cancelled_ms: int | None = None,
 ) -> bytes:
-    """The job's row with the given fields replaced. Fields that refer to another row take its key."""
+    """Returns the job's row with the given fields replaced. A field that refers to another row takes that row's key."""
     row = bytearray(job_row)
     if state is not None:
         row[JOB_STATE] = state
@@ -338,7 +344,7 @@ def changed_job(
 
 
 def relabelled_job(job_row: bytes, name: str, labels: Iterable[tuple[str, str]]) -> bytes:
-    """The job's row with another name and other labels."""
+    """Returns the job's row with this name and these labels."""
     return job_row[: JOB_NAME_BYTES.start] + TEXT_LENGTH.pack(len(name.encode())) + pack_job_tail(name, labels)
 
 
@@ -359,9 +365,10 @@ def changed_execution(
     first_began_ms: int | None = None,
     error: str | None = None,
 ) -> bytes:
-    """The execution's row with the given fields replaced.
+    """Returns the execution's row with the given fields replaced.
 
-    The last four fields are the tail. Setting one adds the tail to a row that lacks it; `changed_ms=0` alone does not.
+    The last four fields form the tail. Setting one of them adds the tail if the row lacks it, except `changed_ms=0`
+    alone.
     """
     row = bytearray(execution_row)
     if changed_ms or (replayed_as, first_began_ms, error) != (None, None, None):
@@ -395,12 +402,12 @@ def _put(row: bytearray, part: slice, number: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class LeaseRow:
-    """A lease block's row, decoded; `executions` is a column of ids."""
+    """A lease, decoded. `executions` is a packed column of the ids that are still leased under its token."""
 
     leased_ms: int
     run_timeouts_ms: tuple[int, ...]
     executions: bytes
-    # The number of its executions that have each profile.
+    # The number of those executions by profile id.
     profiles: Mapping[int, int] = field(default_factory=dict)
 
     @classmethod
@@ -420,24 +427,27 @@ class LeaseRow:
 
 @dataclass(frozen=True, slots=True)
 class SessionRow:
-    """A worker's session, decoded. The row outlives the session: executions name their worker through it."""
+    """A worker's session, decoded.
+
+    The row outlives the session, because executions refer to their worker through it.
+    """
 
     open: bool
     expiry_ms: int
     ttl_ms: int
     opened_ms: int
-    # 0 while open.
+    # 0 while the session is open.
     ended_ms: int
     worker: str
     queues: tuple[str, ...]
-    # The highest sequence of a heartbeat so far.
+    # The highest sequence number of any heartbeat so far.
     heartbeat: int = 0
-    # Never set at level 1.
+    # Whether the worker has reported that it is draining. Never set at level 1.
     draining: bool = False
 
     @property
     def renewed_ms(self) -> int:
-        """When the worker was last heard."""
+        """The time at which the session was last renewed."""
         return self.expiry_ms - self.ttl_ms
 
     @classmethod

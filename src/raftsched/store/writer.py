@@ -1,6 +1,6 @@
-"""Batch-wise reads and writes in the open write transaction, with the writes counted into a digest.
+"""The state machine's access to the open write transaction: batched reads and writes, with a digest of all writes.
 
-Two stores to which the same calls were made, in the same order, have the same digest.
+Two stores that received the same calls in the same order have the same digest, which is how replicas detect divergence.
 """
 
 from __future__ import annotations
@@ -17,25 +17,32 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
-# Smaller groups of neighbours are searched one by one.
+# `get_consecutive` looks keys up one by one if the runs are shorter than this on average.
 _FEWEST_STEPS = 4
 
 
 class Writer:
-    """Used by the writing thread only; valid until `store` is closed or replaced."""
+    """Reads and writes the store, on the writing thread only. It is valid until the store is closed or replaced.
+
+    Invariant: every write outside `uncounted` goes into the digest and into `written_rows`. The batch methods hash
+    their rows differently from `put`, so replacing one with another changes the digest.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self.tables: Tables = store.tables
+        # The byte that identifies each table in the digest.
         self._tags = {getattr(store.tables, name): bytes((number,)) for number, name in enumerate(TABLE_NAMES)}
+        # The running hash of the writes since the last `take_digest`.
         self._hash = hashlib.sha256()
-        # Rows put or deleted since the owner last set it to 0.
+        # The rows written or deleted since the machine last reset it, after an entry. Commands measure their work by
+        # it, and some add the cost of their reads.
         self.written_rows = 0
 
     def take_digest(self, *salt: bytes) -> bytes:
-        """16 bytes over `salt` and all that was written since the last call.
+        """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash.
 
-        SHA-256 cut short: with the instructions that current processors have for it, it is the cheapest good hash.
+        It is truncated SHA-256, which is the fastest good hash on processors that have instructions for it.
         """
         for part in salt:
             self._hash.update(part)
@@ -47,22 +54,25 @@ class Writer:
         return self._store.write.get(key, None, table)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
-        """(key, value) of the keys that exist, in the order asked for."""
+        """Returns (key, value) for the keys that exist, in the requested order."""
         return self._store.write.cursor(table).getmulti(wanted)
 
     def get_all(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes]:
-        """The values of keys that must exist, in the order asked for. Raises ImpossibleState when one does not."""
+        """Returns the values in the requested order. Raises ImpossibleState if a key does not exist."""
         found = self.get_each(table, wanted)
         if not all(found) and None in found:
             raise ImpossibleState(f"{found.count(None)} rows are missing that others refer to")
         return cast("list[bytes]", found)
 
     def get_each(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[bytes | None]:
-        """The value of each key, or None."""
+        """Returns the value of each key, with None for a missing key."""
         return list(map(self._store.write.cursor(table).get, wanted))
 
     def get_consecutive(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
-        """Like `get_all`, for keys that come in groups of neighbours. A step costs a third of a search."""
+        """Like `get_all`, for keys that form runs of adjacent rows. `counts` has the length of each run.
+
+        Stepping a cursor to the next row costs a third of a lookup.
+        """
         if len(wanted) < _FEWEST_STEPS * len(counts):
             return self.get_all(table, wanted)
         cursor = self._store.write.cursor(table)
@@ -76,29 +86,32 @@ class Writer:
         return found
 
     def entries(self, table: lmdb._Database) -> int:
-        """Number of rows in a table; costs next to nothing."""
+        """Returns the number of rows in a table, in constant time."""
         return self._store.write.stat(table)["entries"]
 
     def has_rows(self, table: lmdb._Database) -> bool:
         return self.entries(table) > 0
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
-        """A cursor, for reading only."""
+        """Returns a cursor. Use it only for reading, since its writes would bypass the digest."""
         return self._store.write.cursor(table)
 
     def view(self) -> View:
-        """A view of the state so far."""
+        """Returns a view that includes the uncommitted writes."""
         return View(self._store.write, self.tables, self._store.write_deferred)
 
     def defer(self, write: Callable[[], None]) -> None:
-        """Has `write` called once, before the commit or a view's `catch_up`. Its writes must be `uncounted`."""
+        """Schedules `write` to run once, before the commit or at a view's `catch_up`.
+
+        Its writes must be `uncounted`.
+        """
         self._store.deferred[write] = None
 
     @contextmanager
     def uncounted(self) -> Iterator[None]:
-        """Keeps writes out of the digest and `written_rows`, since replicas make them at different entries.
+        """Excludes writes from the digest and from `written_rows`, for writes that replicas make at different entries.
 
-        The rows must follow from counted writes alone. A verification compares them as it does all others.
+        The resulting rows must depend only on counted writes. A verification compares them like all other rows.
         """
         counted = self._hash.copy(), self.written_rows
         yield
@@ -110,7 +123,7 @@ class Writer:
         self.written_rows += 1
 
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
-        """Like `put` for each row, with the same digest, in a third of the time."""
+        """Like calling `put` for each row, with the same digest, in a third of the time."""
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
         self._hash.update(b"".join(chain.from_iterable(zip(repeat(self._tags[table]), keys, values))))
         self.written_rows += len(keys)
@@ -118,7 +131,10 @@ class Writer:
     def put_many(
         self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes], *, append: bool = False
     ) -> None:
-        """`append`: the keys ascend and come after all there are, which is cheaper. Raises ImpossibleState if not."""
+        """Writes many rows.
+
+        `append` is faster, and requires ascending keys above all existing ones. Raises ImpossibleState if they are not.
+        """
         _, added = self._store.write.cursor(table).putmulti(zip(keys, values, strict=True), append=append)
         if added != len(keys):
             raise ImpossibleState(f"{len(keys) - added} of {len(keys)} rows could not be put in order")
@@ -126,13 +142,13 @@ class Writer:
         self.written_rows += len(keys)
 
     def put_same(self, table: lmdb._Database, keys: Sequence[bytes], value: bytes) -> None:
-        """One value for all keys."""
+        """Writes the same value under all keys."""
         self._store.write.cursor(table).putmulti(zip(keys, repeat(value)))
         self._count(table, b"=", b"".join(keys), value)
         self.written_rows += len(keys)
 
     def delete(self, table: lmdb._Database, key: bytes) -> bool:
-        """Whether there was such a row."""
+        """Deletes a row, and returns whether it existed."""
         deleted = self._store.write.delete(key, db=table)
         if deleted:
             self._count(table, b"-", key, b"")
@@ -140,7 +156,7 @@ class Writer:
         return deleted
 
     def delete_many(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
-        """Deletes rows that must exist. Raises ImpossibleState when one does not."""
+        """Deletes rows that must exist. Raises ImpossibleState if one does not."""
         cursor = self._store.write.cursor(table)
         for key in keys:
             if not cursor.set_key(key):
@@ -150,7 +166,7 @@ class Writer:
         self.written_rows += len(keys)
 
     def delete_adjacent(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
-        """Like delete_many, for ascending keys with no other between them: each delete finds the next in place."""
+        """Like `delete_many`, but faster, for ascending keys with no other row between them."""
         cursor = self._store.write.cursor(table)
         if not cursor.set_key(keys[0]):
             raise ImpossibleState("a row to delete is missing")
@@ -158,7 +174,7 @@ class Writer:
         for _ in range(len(keys) - 1):
             delete()
         if cursor.key() != keys[-1]:
-            raise ImpossibleState("rows to delete are not neighbours")
+            raise ImpossibleState("rows to delete are not adjacent")
         delete()
         self._count(table, b"-", b"".join(keys), b"")
         self.written_rows += len(keys)
@@ -171,7 +187,7 @@ class Writer:
 
 
 def has_at_least(writer: Writer, table: lmdb._Database, prefix: bytes, count: int) -> bool:
-    """Whether at least `count` keys of the table, 1 or more, begin with this. A thousand take a tenth of a ms."""
+    """Whether at least `count` keys, which must be 1 or more, have this prefix. A thousand keys take about 0.1 ms."""
     cursor = writer.cursor(table)
     if not cursor.set_range(prefix):
         return False

@@ -160,7 +160,7 @@ def test_closing_refuses_later_readers_rather_than_crash(tmp_path: Path) -> None
         pass
 
 
-# --- damage ---
+# --- corruption ---
 
 
 def filled(path: Path) -> Path:
@@ -232,7 +232,7 @@ def test_a_copy_that_does_not_fit_on_the_disk_is_not_begun(tmp_path: Path, monke
 def test_a_store_may_grow_until_its_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_bytes: int, map_bytes: int
 ) -> None:
-    """All nodes would come to the end of a smaller map at the same entry, and could not start again."""
+    """All nodes would fill a smaller map at the same entry, and none could start again."""
     usage = shutil.disk_usage(tmp_path)._replace(total=disk_bytes)
     monkeypatch.setattr(shutil, "disk_usage", lambda _path: usage)
     store = Store(tmp_path / "state")

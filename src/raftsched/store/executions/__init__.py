@@ -1,1 +1,1 @@
-"""The layout of executions, as rows and as columns, with their attempts, index and dedup keys."""
+"""The storage of executions, as rows and as columns, with their attempts, output, search index and dedup keys."""

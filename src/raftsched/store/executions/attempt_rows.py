@@ -1,4 +1,4 @@
-"""The row that records how one attempt of an execution ended."""
+"""The layout of the table `attempts`, which records how each attempt of an execution ended."""
 
 import struct
 from dataclasses import dataclass
@@ -7,11 +7,11 @@ from raftsched.store import rows
 from raftsched.store.rows import TEXT_LENGTH, pack_text
 
 # attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
-#   ended_ms u64, then worker and error's class, each: u16 length, utf-8; then error utf-8
+#   ended_ms u64; then the worker and the error's class, each as u16 length and utf-8; then the error, utf-8
 ATTEMPT = struct.Struct(">HBQQQ")
-# An execution shows only its newest attempts.
+# Only this many of an execution's newest attempts are shown.
 MAX_ATTEMPTS = 10
-# The execution's row has more of the newest error.
+# An attempt's error is truncated to this size. The execution's own row keeps more of the newest error.
 ERROR_MAX_BYTES = 1_024
 
 
@@ -20,7 +20,10 @@ def cut_error(error: str) -> str:
 
 
 def pack_failed(execution_row: bytes, outcome: int, names: bytes) -> bytes:
-    """The attempt that has just failed, by the execution's row. `names` has the worker and the error's class."""
+    """Packs the attempt that just failed, from the execution's row.
+
+    `names` is the packed worker name and error class.
+    """
     error = execution_row[rows.EXECUTION_ERROR]
     return b"".join(
         (
@@ -41,13 +44,13 @@ class AttemptRow:
     number: int
     outcome: int
     leased_ms: int
-    # By the worker's clock; 0 where it did not say.
+    # This and `ended_ms` come from the worker's clock, and are 0 if the worker did not report them.
     started_ms: int
     ended_ms: int
     worker: str
     error_class: str
     error: str
-    # Stored in the key.
+    # The lease's fencing token. It is stored in the key, not in the value.
     token: int = 0
 
     @classmethod

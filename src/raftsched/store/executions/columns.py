@@ -1,12 +1,13 @@
-"""Executions side by side: the rows of neighbours as columns, of which most hold one value for all.
+"""Columnar storage for executions with consecutive ids.
 
-A drain of a hot bucket fires, leases and acknowledges thousands of executions that have consecutive ids and differ in
-little but their jobs. Kept as columns they cost a few bytes each, and a step that is the same for all of them is one
-assignment. The rows of rows.py are cut at fixed places:
+When very many jobs are due at once, thousands of executions are fired, leased and acknowledged together. They have
+consecutive ids, and differ in little but their jobs. Stored as columns, most of which hold one value for all, they cost
+a few bytes each, and a state change is one assignment. An execution's row (rows.py) is split into these pieces:
 
-    job | previous execution | scheduled time to profile | fired time to status | started and ended time
+    job | previous execution | head: scheduled time to profile | state: fired time to status | times: started, ended
 
-Executions that share the fourth piece, which every step of their life changes, form a segment.
+A *segment* is a run of consecutive executions with the same state piece. A *chunk* is an aligned range of 64 ids, whose
+segments are stored under one key. The *extra* is the optional tail of a row, which has its error.
 """
 
 import struct
@@ -19,7 +20,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.similar_texts import Texts
 from raftsched.store.id_ranges import column_of
 
-# Executions whose ids differ in the last bits only are stored under one key.
+# A chunk consists of the executions whose ids differ only in this many low bits.
 CHUNK_BITS = 6
 CHUNK = 1 << CHUNK_BITS
 
@@ -27,11 +28,11 @@ JOB_BYTES = PREVIOUS_BYTES = 8
 HEAD_BYTES = 16
 STATE_BYTES = 39
 TIMES_BYTES = 16
-# In the numbers of a column of times.
+# Select the start times and the end times from an unpacked column of times.
 STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
-# In a head.
+# An offset within a head.
 _PROFILE = slice(12, 16)
-# In a state.
+# Offsets within a state.
 FIRED_MS = slice(0, 8)
 _FAILURES = slice(8, 10)
 _SUSPICION_AT = 10
@@ -42,7 +43,7 @@ TOKEN = slice(22, 30)
 LEASED_MS = slice(30, 38)
 LEASE_AND_STATUS = slice(14, 39)
 _STATUS_AT = 38
-# In an extra.
+# Offsets within an extra.
 _CHANGED_MS = slice(0, 8)
 _FIRST_BEGAN_MS = slice(16, 24)
 _ERRORS_AT = rows.EXECUTION_EXTRA.size
@@ -54,19 +55,23 @@ _TIMES_AT = STATE_AT + STATE_BYTES
 STATE = slice(STATE_AT, _TIMES_AT)
 assert _TIMES_AT + TIMES_BYTES == rows.EXECUTION_BYTES
 
-# Place of the first in its chunk, count, flags; then the pieces, the state before the others.
+# A stored segment begins with its first id's offset in the chunk, its count, and flags. The state follows, and then the
+# other pieces. Each `_EACH` flag says that a piece has one value for each execution instead of one for all.
 _HEADER = struct.Struct(">BBB")
 _PREVIOUS_EACH, _HEAD_EACH, _TIMES_EACH = 1, 2, 4
-# With this flag the length of an extra follows the pieces, and then the extra.
+# With this flag, the length of the extra and the extra itself follow the pieces.
 _HAS_EXTRA = 8
 
 
 @dataclass(slots=True)
 class Segment:
-    """`count` executions from the id `first` on, all in one state. A segment is immutable.
+    """`count` executions with consecutive ids from `first` on, which share one `state`. Treat it as immutable.
 
-    `jobs` has a value for each. `previous`, `heads` and `times` have one for each, or one for all. The `extra` is the
-    rows' tail: numbers that all share, then the errors (similar_texts.py). At level 1 only single executions have one.
+    Invariant: `jobs` has one value for each execution, and each of `previous`, `heads` and `times` has either one value
+    for each or a single value for all.
+
+    `extra` is the rows' tail: numbers that all share, and then their errors (similar_texts.py). At level 1, only a
+    segment of one execution can have an extra.
     """
 
     first: int
@@ -91,7 +96,7 @@ class Segment:
         return [self]
 
     def by_lease(self) -> "list[Segment]":
-        """The executions in groups that have one lease each."""
+        """Splits the executions into groups with one lease each. A segment is such a group already."""
         return [self]
 
     def never_leased(self) -> "list[Segment]":
@@ -104,7 +109,7 @@ class Segment:
         return (self.failures,) * self.count
 
     def rows(self) -> list[bytes]:
-        """The row of each."""
+        """Returns the row of each execution."""
         if self.count == 1:
             return [self.jobs + self.previous + self.heads + self.state + self.times + self.extra]
         if not self.extra:
@@ -127,14 +132,14 @@ class Segment:
         ]
 
     def items(self) -> list[tuple[bytes, bytes]]:
-        """Key and row of each."""
+        """Returns the key and the row of each execution."""
         return list(zip(id_columns.pack_id_range(self.first, self.count), self.rows(), strict=True))
 
     def _each(self, column: bytes, width: int) -> bytes | list[bytes]:
         return column if len(column) == width else id_columns.split(column, width)
 
     def part(self, first: int, end: int) -> "Segment":
-        """The executions from the id `first` to before `end`, which lie in this segment."""
+        """Returns the executions with ids from `first` to before `end`, which must lie within this segment."""
         if end - first == self.count:
             return self
         previous, heads, times = self.previous, self.heads, self.times
@@ -151,7 +156,7 @@ class Segment:
         )
 
     def with_state(self, state: bytes, times: bytes) -> "Segment":
-        """The segment in another state; `times` has a value for each, or one for all."""
+        """Returns a copy with another state. `times` has one value for each execution, or one for all."""
         return Segment(
             self.first,
             self.count,
@@ -188,26 +193,29 @@ class Segment:
         return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
-        """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their ends."""
+        """Returns a lower and an upper bound on each execution's latest recorded time.
+
+        A known upper bound on their end times, `ended_by_ms`, saves unpacking those.
+        """
         earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
         return earliest_ms, max(earliest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
 
     def profile_keys(self) -> Sequence[bytes]:
-        """The key of each execution's profile, or one key for all."""
+        """Returns each execution's 4-byte profile id, or a single id if the segment has one head for all."""
         if len(self.heads) == HEAD_BYTES:
             return (self.heads[_PROFILE],)
         return struct.unpack("12x4s" * self.count, self.heads)
 
     def leased(self, lease_and_status: bytes) -> "Segment":
-        """The executions at the beginning of their next attempt."""
+        """Returns the executions as they are at the start of their next attempt, under this lease."""
         return self.with_state(self.state[:ATTEMPT_AT] + (self.failures + 1).to_bytes(2) + lease_and_status, NO_TIMES)
 
     def with_status(self, status: bytes, times: bytes) -> "Segment":
-        """Like with_state, where only the status changes."""
+        """Like `with_state`, but changes only the status byte of the state."""
         return self.with_state(self.state[:_STATUS_AT] + status, times)
 
     def failed(self, status: bytes, times: bytes, extra: bytes, *, clears_suspicion: bool) -> "Segment":
-        """The executions with one more failure."""
+        """Returns the executions with one more failure counted, and with the given status, times and extra."""
         counts = struct.pack(">HB", self.failures + 1, 0 if clears_suspicion else self.suspicion)
         state = self.state[: _FAILURES.start] + counts + self.state[_SUSPICION_AT + 1 : _STATUS_AT] + status
         times = _shortest(times, TIMES_BYTES)
@@ -218,7 +226,10 @@ class Segment:
         return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
 
     def released(self, status: bytes) -> "Segment":
-        """Like with_status, for executions that a worker has not begun: an unbegun first attempt leaves no trace."""
+        """Like `with_status`, for executions that a worker released without starting.
+
+        A first attempt is not counted.
+        """
         if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
             return self.with_status(status, self.times)
         return self.with_state(
@@ -227,7 +238,7 @@ class Segment:
 
     @property
     def head_column(self) -> bytes:
-        """A head for each."""
+        """The heads, expanded to one for each execution."""
         return self.heads if len(self.heads) > HEAD_BYTES else self.heads * self.count
 
 
@@ -236,13 +247,13 @@ def _cut(column: bytes, width: int, start: int, stop: int) -> bytes:
 
 
 def _shortest(column: bytes, width: int) -> bytes:
-    """One value where all are equal."""
+    """Collapses a column to a single value if all of its values are equal."""
     first = column[:width]
     return first if column == first * (len(column) // width) else column
 
 
 def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Segment:
-    """New executions. `heads` has each one's previous execution, followed by its head."""
+    """Builds a segment of new executions. Each item of `heads` is the previous execution's id followed by the head."""
     one = heads[0]
     if one == heads[-1] and heads.count(one) == len(heads):
         return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)
@@ -254,7 +265,7 @@ def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Se
 
 
 def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
-    """The same, cut where chunks begin."""
+    """Splits segments at the boundaries of chunks."""
     pieces = []
     for one in segments:
         if one.first % CHUNK + one.count <= CHUNK:
@@ -265,7 +276,9 @@ def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
 
 
 def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
-    """The ids from `first` to before `end`, cut where chunks begin."""
+    """Splits the ids from `first` to before `end` at the boundaries of chunks, and yields (first, end) for
+    each part.
+    """
     while first < end:
         stop = min(end, ((first >> CHUNK_BITS) + 1) << CHUNK_BITS)
         yield first, stop
@@ -273,7 +286,7 @@ def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
 
 
 def of_row(number: int, row: bytes) -> Segment:
-    """One execution by its row."""
+    """Returns the segment of the single execution with the id `number`, from its row."""
     return Segment(
         number,
         1,
@@ -287,7 +300,10 @@ def of_row(number: int, row: bytes) -> Segment:
 
 
 def joined(segments: Iterable[Segment]) -> list[Segment]:
-    """The same in as few segments as possible; they are given in order of id, and stay within their chunks."""
+    """Merges adjacent segments with equal states and no extras, within each chunk.
+
+    They must be given in order of id.
+    """
     found: list[list[Segment]] = []
     end, state = 0, b""
     for one in segments:
@@ -319,12 +335,12 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
 
 
 def first(one: Segment) -> int:
-    """A key for sorting segments."""
+    """The sort key for segments."""
     return one.first
 
 
 def ranges(ids: Iterable[int]) -> list[tuple[int, int]]:
-    """The ids as ranges (first, how many), in their order."""
+    """Returns (first, count) for each run of consecutive ids, in the given order."""
     found: list[tuple[int, int]] = []
     start = end = -1
     for number in ids:
@@ -339,22 +355,22 @@ def ranges(ids: Iterable[int]) -> list[tuple[int, int]]:
 
 
 def ranges_of(column: bytes) -> list[tuple[int, int]]:
-    """Like `ranges`, for a column."""
+    """Like `ranges`, for a packed column of ids."""
     return as_one_range(column) or ranges(id_columns.unpack_ids(column))
 
 
 def as_one_range(column: bytes) -> list[tuple[int, int]]:
-    """The range of a column of consecutive ids. Any other column gives an empty list."""
+    """Returns [(first, count)] if the column's ids are consecutive, and an empty list otherwise."""
     first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
     count = len(column) // keys.ID_BYTES
     return [(first, count)] if last - first + 1 == count and column == column_of(first, count) else []
 
 
-# --- as they are stored ---
+# --- the stored form ---
 
 
 def pack(segments: Iterable[Segment]) -> bytes:
-    """The value of a chunk: its segments in order of id."""
+    """Packs the segments of one chunk, given in order of id, into the chunk's stored value."""
     parts: list[bytes] = []
     for one in segments:
         flags = (
@@ -371,7 +387,7 @@ def pack(segments: Iterable[Segment]) -> bytes:
 
 
 def unpack(chunk: int, value: bytes) -> list[Segment]:
-    """The segments of a chunk. Raises StoreCorrupt."""
+    """Returns the segments in a chunk's stored value. Raises StoreCorrupt."""
     found = []
     end, first_id = 0, chunk << CHUNK_BITS
     while end < len(value):
@@ -401,5 +417,5 @@ def unpack(chunk: int, value: bytes) -> list[Segment]:
             )
         )
     if end != len(value):
-        raise StoreCorrupt(f"chunk {chunk} of the executions has {len(value)} bytes, which is not what it says")
+        raise StoreCorrupt(f"chunk {chunk} of the executions has {len(value)} bytes, which contradicts its headers")
     return found

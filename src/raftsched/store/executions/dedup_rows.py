@@ -1,10 +1,11 @@
-"""The table `dedup`: the owner and the result of each key that handlers claim. Big-endian, as all rows.
+"""The table `dedup`: the owner and the result of each dedup key that a handler has claimed.
 
     place -> DedupRow
     (expiry_ms u64, place) -> empty
 
-A place has 32 bytes. At level 1 it is a digest of namespace and key. From level 2 on it begins with the key's first
-characters, so that the keys of neighbouring jobs share their pages. Older keys stay in their places until they expire.
+A *place* is the 32-byte form of a dedup key. At level 1 it is a hash of the namespace and the key. From level 2 on it
+begins with the key's first 12 bytes, so that similar keys share LMDB pages. Keys from level 1 stay at their old places
+until they expire.
 """
 
 import struct
@@ -16,7 +17,7 @@ from raftsched.model import levels
 from raftsched.store import keys
 from raftsched.store.writer import Writer
 
-# meta: present if the table had rows when the level rose.
+# A key in `meta`. It is present if the table had rows at the upgrade to level 2, so old places must be checked too.
 META_HAS_OLD_PLACES = b"dedup_of_level_1"
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, completed u8, then the result
@@ -26,14 +27,14 @@ _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 
 
 class Named(Protocol):
-    """A command about a key."""
+    """Any command that refers to a dedup key."""
 
     namespace: str
     key: str
 
 
 class DedupRow(NamedTuple):
-    """A key's claim, decoded. `result` is set once the key is completed."""
+    """The claim of a dedup key, decoded. `result` is set once the key is completed."""
 
     expiry_ms: int
     keep_ms: int
@@ -51,7 +52,7 @@ class DedupRow(NamedTuple):
 
 
 def expiry_key(expiry_ms: int, place: bytes) -> bytes:
-    """The place b"" sorts before every key that expires then."""
+    """Returns the key in the expiry index. With the place b"", it sorts before every key that expires at that time."""
     return keys.pack_id(expiry_ms) + place
 
 
@@ -61,11 +62,11 @@ def begin_level(writer: Writer) -> None:
 
 
 def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]:
-    """The place at which each key is stored, or will be."""
+    """Returns the place at which each key is stored, or would be stored."""
     names = [(one.namespace.encode(), one.key.encode()) for one in named]
     if level < levels.LEVEL_2:
         return list(map(keys.digest_key, names))
-    # UTF-8 never has the byte 255.
+    # The byte 255 is a safe separator, because it never occurs in UTF-8.
     places = [
         _PLACE.pack(key, blake2b(namespace + b"\xff" + key, digest_size=_DIGEST_BYTES).digest())
         for namespace, key in names
@@ -77,7 +78,7 @@ def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]
 
 
 def read(writer: Writer, places: Sequence[bytes]) -> dict[bytes, DedupRow]:
-    """The claims that exist at these places."""
+    """Returns the claims that exist at these places."""
     found = zip(places, writer.get_each(writer.tables.dedup, places), strict=True)
     return {place: DedupRow.unpack(value) for place, value in found if value}
 
@@ -91,7 +92,7 @@ def write(writer: Writer, place: bytes, before: DedupRow | None, claim: DedupRow
 
 
 def write_many(writer: Writer, before: Mapping[bytes, DedupRow], claims: Mapping[bytes, DedupRow]) -> None:
-    """Leaves the same rows as `write` of each, but another digest."""
+    """Writes the same rows as calling `write` for each claim, but yields a different state digest."""
     table = writer.tables.dedup
     writer.delete_many(table, [expiry_key(before[place].expiry_ms, place) for place in claims if place in before])
     writer.put_many(table, list(claims), [claim.pack() for claim in claims.values()])

@@ -1,7 +1,8 @@
-"""Executions in one status, which a command reads and changes together: a Segment or a RowGroup.
+"""Groups: executions with the same status that a command reads and changes together.
 
-Neighbours that are stored as columns make a Segment (executions/columns.py). Executions that are stored as rows make a
-RowGroup, however scattered they are. Both have the same methods, so each rule is written once and paid once a group.
+Executions that are stored as columns form a `Segment` (columns.py, which also defines *head*, *state* and *extra*).
+Executions that are stored as rows form a `RowGroup`, however scattered their ids are. Both have the same methods, so
+each rule is written once, and runs once for each group instead of once for each execution.
 """
 
 import struct
@@ -21,12 +22,12 @@ from raftsched.store.id_ranges import adjoining, column_of
 
 T = TypeVar("T")
 
-# In a head.
+# Offsets within a head.
 _CAUSE = 8
 _PAYLOAD_BYTES = range(9, 12)
-# In a column of heads, read as words of four bytes.
+# Select one field from each head, in a column of heads that is read as 4-byte words.
 _PAYLOAD_WORDS, _PROFILE_WORDS = slice(2, None, 4), slice(3, None, 4)
-# In a row.
+# Accessors for the fields of an execution's row.
 _job = itemgetter(rows.EXECUTION_JOB)
 _head = itemgetter(slice(rows.EXECUTION_SCHEDULED_FOR.start, rows.EXECUTION_PROFILE.stop))
 _fired = itemgetter(rows.EXECUTION_FIRED_MS)
@@ -40,27 +41,31 @@ _EXTRA = slice(rows.EXECUTION_BYTES, None)
 _BEFORE_FAILURES, _AFTER_CHANGED = slice(rows.EXECUTION_FAILURES.start), slice(rows.EXECUTION_CHANGED_MS.stop, None)
 _LOST_TO_LEASED = slice(rows.EXECUTION_LOST_LEASES.start, rows.EXECUTION_STATUS)
 _NO_TOKEN = _NO_TIME = bytes(keys.ID_BYTES)
-# Failures and suspicion.
+# The adjacent fields `failures` and `suspicion`.
 _FAILURES = struct.Struct(">HB")
 _ATTEMPT = struct.Struct(">H")
 
 
 class RowGroup:
-    """One or more executions in any order, each with a row of its own. A change makes another group."""
+    """One or more executions, in any order, that are each stored as a row. Each change returns a new group.
+
+    Invariant: `ids`, `keys`, the rows, and the columns `jobs` and `heads` are parallel, and all rows have one status.
+    See `Segment` for the methods that are not documented here.
+    """
 
     __slots__ = ("_rows", "count", "heads", "ids", "jobs", "keys")
 
     def __init__(
         self, ids: Sequence[int], execution_keys: Sequence[bytes], execution_rows: list[bytes], like: "RowGroup | None"
     ) -> None:
-        """`like` holds the same executions in an earlier state."""
+        """`like` may have the same executions in an earlier state. Its `jobs` and `heads` are then reused."""
         self.ids, self.keys, self._rows, self.count = ids, execution_keys, execution_rows, len(ids)
         self.jobs: bytes = like.jobs if like else b"".join(map(_job, execution_rows))
         self.heads: bytes = like.heads if like else b"".join(map(_head, execution_rows))
 
     @classmethod
     def new(cls, first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> "RowGroup":
-        """Like columns.segment."""
+        """Builds a group of new executions, from the same arguments as `columns.segment`."""
         end, count = state + columns.NO_TIMES, len(heads)
         execution_rows = [job_key + head + end for job_key, head in zip(id_columns.split_ids(jobs), heads, strict=True)]
         return cls(range(first, first + count), id_columns.split_ids(column_of(first, count)), execution_rows, None)
@@ -72,7 +77,7 @@ class RowGroup:
         return list(zip(self.keys, self._rows, strict=True))
 
     def segments(self) -> list[Segment]:
-        """A segment for each execution, for rules that are rare."""
+        """Returns a segment for each execution. This is slow, and meant for rules that rarely apply."""
         return list(map(columns.of_row, self.ids, self._rows))
 
     @property
@@ -81,7 +86,7 @@ class RowGroup:
 
     @property
     def state(self) -> bytes:
-        """The state of the first execution. After `by_lease`, its lease and status are those of all."""
+        """The state of the first execution. In a group from `by_lease`, its lease and status apply to all."""
         return self._rows[0][columns.STATE]
 
     @property
@@ -104,7 +109,7 @@ class RowGroup:
         return struct.unpack(f">{self.count}H", b"".join(map(_failures, self._rows)))
 
     def with_extras(self) -> list[int]:
-        """The executions whose rows have a tail."""
+        """Returns the ids of the executions whose rows have an extra."""
         return [number for number, row in zip(self.ids, self._rows, strict=True) if len(row) > rows.EXECUTION_BYTES]
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
@@ -121,7 +126,7 @@ class RowGroup:
         return [self.some(places)] if places else []
 
     def some(self, places: Sequence[int]) -> "RowGroup":
-        """The executions at these ascending places, the first being 0."""
+        """Returns the executions at these ascending positions, counted from 0."""
         if len(places) == self.count:
             return self
         return RowGroup(picked(self.ids, places), picked(self.keys, places), list(picked(self._rows, places)), None)
@@ -140,7 +145,10 @@ class RowGroup:
         return RowGroup(self.ids, self.keys, changed, self)
 
     def failed(self, status: bytes, times: Iterable[bytes], extras: Iterable[bytes]) -> "RowGroup":
-        """The executions with one more failure and no suspicion. Each has its own times and tail."""
+        """Returns the executions with one more failure and their suspicion cleared.
+
+        Each gets its own times and extra.
+        """
         changed = [
             row[_BEFORE_FAILURES] + _FAILURES.pack(count + 1, 0) + row[_LOST_TO_LEASED] + status + run + extra
             for row, count, run, extra in zip(self._rows, self.failure_counts(), times, extras, strict=True)
@@ -156,12 +164,12 @@ Group = Segment | RowGroup
 
 
 def picked(values: Sequence[T], places: Sequence[int]) -> Sequence[T]:
-    """The values at one or more places."""
+    """Returns the values at these positions, of which there must be at least one."""
     return itemgetter(*places)(values) if len(places) > 1 else (values[places[0]],)
 
 
 def places_by(labels: Sequence[T]) -> Mapping[T, Sequence[int]]:
-    """The places of each label, in order of first appearance. Nearly free when all labels are equal."""
+    """Returns the positions of each label, in order of first appearance. It is fastest when all labels are equal."""
     if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
         return {labels[0]: range(len(labels))}
     places: dict[T, list[int]] = {label: [] for label in dict.fromkeys(labels)}
@@ -182,27 +190,27 @@ def count_by_profile(groups: Sequence[Group]) -> Mapping[int, int]:
 
 @lru_cache(maxsize=32)
 def _count_profile_column(profiles: bytes) -> Mapping[int, int]:
-    """Several rules ask for the tally of one block, at its lease and again at its end."""
+    """Cached, because several rules count the same batch, when it is leased and again when it ends."""
     return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
 
 
 def head_column(groups: Iterable[Group]) -> bytes:
-    """A head for each execution."""
+    """Returns a column with one head for each execution."""
     return b"".join([one.head_column for one in groups])
 
 
 def scheduled_times_ms(heads: bytes) -> Sequence[int]:
-    """The scheduled time in each head of a column."""
+    """Returns the scheduled time from each head of a column."""
     return id_columns.unpack_ids(array("Q", heads)[::2].tobytes())
 
 
 def profile_ids(heads: bytes) -> Sequence[int]:
-    """The profile in each head of a column."""
+    """Returns the profile id from each head of a column."""
     return struct.unpack(f">{len(heads) // HEAD_BYTES}I", array("I", heads)[_PROFILE_WORDS].tobytes())
 
 
 def head_counts(groups: Iterable[Group]) -> list[int]:
-    """The number of executions that each head stands for."""
+    """Returns, for each stored head of these groups, the number of executions that share it."""
     counts: list[int] = []
     for one in groups:
         counts += (one.count,) if len(one.heads) == HEAD_BYTES else (1,) * one.count
@@ -214,12 +222,12 @@ def count(groups: Iterable[Group]) -> int:
 
 
 def segments(groups: Iterable[Group]) -> list[Segment]:
-    """The same executions as segments, for rules that are rare."""
+    """Returns the executions as segments. This is slow for row groups, and meant for rules that rarely apply."""
     return [segment for one in groups for segment in one.segments()]
 
 
 def ids(groups: Iterable[Group]) -> bytes:
-    """A column."""
+    """Returns the executions' ids as a packed column."""
     parts: list[bytes] = []
     spans: list[tuple[int, int]] = []
     for one in groups:
@@ -236,22 +244,22 @@ def _columns_of(spans: Iterable[tuple[int, int]]) -> list[bytes]:
 
 
 def jobs(groups: Iterable[Group]) -> bytes:
-    """A column."""
+    """Returns the executions' job ids as a packed column."""
     return b"".join([one.jobs for one in groups])
 
 
 def numbers(groups: Iterable[Group]) -> list[bytes]:
-    """The key of each execution."""
+    """Returns the 8-byte key of each execution."""
     return id_columns.split_ids(ids(groups))
 
 
 def rows_of(groups: Iterable[Group]) -> list[bytes]:
-    """The row of each execution."""
+    """Returns the row of each execution."""
     return [row for one in groups for row in one.rows()]
 
 
 def causes(groups: Iterable[Group]) -> bytes:
-    """The byte rows.EXECUTION_CAUSE of each execution."""
+    """Returns the byte rows.EXECUTION_CAUSE of each execution."""
     return b"".join([one.head_column[_CAUSE::HEAD_BYTES] for one in groups])
 
 
@@ -261,7 +269,7 @@ def have_payloads(groups: Iterable[Group]) -> bool:
 
 
 def payload_sizes(groups: Iterable[Group]) -> Sequence[int]:
-    """The size of each execution's payload, in bytes."""
+    """Returns the size of each execution's payload, in bytes."""
     heads = bytearray(head_column(groups))
     total = len(heads) // HEAD_BYTES
     heads[_CAUSE::HEAD_BYTES] = bytes(total)

@@ -1,10 +1,13 @@
-"""Summaries of neighbouring executions, with which a search passes millions of them unread. Kept from level 2 on.
+"""The execution index: bitmaps and time bounds with which a search skips millions of executions without reading them.
 
-    (kind u8, id >> 10 u64) -> a bit for each execution of that kind, the lowest id in the lowest bit
+It exists from level 2 on. A *section* is an aligned range of 1,024 execution ids.
+
+    (kind u8, id >> 10 u64) -> a bit for each execution of that kind in the section, the lowest id in the lowest bit
     (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
 
-A kind is a state, with two exceptions: settled dead letters have their own, and plain successes have none. The bits are
-exact. A span holds the `change_ms` of all its executions; it only grows, and goes with the last of them.
+A *kind* is an execution state, with two exceptions: dead letters that were replayed or discarded have the kind
+RESOLVED, and successes without an earlier failure are not listed. The bitmaps are exact. A *span* encloses the
+`change_ms` of all executions in its range of ids. It only widens, and is deleted with the last of them.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ from raftsched.store.executions.groups import Group
 from raftsched.store.writer import Writer
 
 SECTION_BITS = 10
-# 100 million executions make 382 wide spans of 256 sections each.
+# Spans exist at two granularities. 100 million executions make 382 wide spans of 256 sections each.
 SPAN_BITS = (18, SECTION_BITS)
 # The kind of dead letters that were replayed or discarded.
 RESOLVED = 9
 KINDS = (*map(int, ExecutionState), RESOLVED)
-# meta: the newest execution (u64) of level 1 that may still be missing here.
+# A key in `meta`: the newest execution (u64) from level 1 that may not be indexed yet.
 META_UNINDEXED = b"unindexed_executions"
 
 _SECTION = 1 << SECTION_BITS
@@ -38,13 +41,13 @@ _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
 _UNCHANGED = b"\xff"
-# For each kind, a table that turns marks into the binary digits of that kind.
+# For each kind, a translation table that turns that kind's byte into b"1" and every other byte into b"0".
 _DIGITS = {kind: b"0" * kind + b"1" + b"0" * (255 - kind) for kind in (0, *KINDS)}
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
 def change_ms(execution_row: bytes) -> int:
-    """The time of an execution's latest event; see Execution.change_time."""
+    """Returns the time of an execution's latest event, which the API shows as Execution.change_time."""
     if execution_row[rows.EXECUTION_STATUS] == _DEAD_LETTER:
         return rows.number_at(execution_row, rows.EXECUTION_CHANGED_MS)
     return int.from_bytes(
@@ -63,21 +66,26 @@ def is_resolved(execution_row: bytes) -> bool:
 
 
 def unindexed_until(reader: Reader) -> int:
-    """The index is complete only above this id."""
+    """Returns the id above which the index is complete."""
     if level_of(reader) < levels.LEVEL_2:
         return keys.MAX_ID
     return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
 
 
 def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
-    """The span of the executions whose ids differ from this id only in the last `bits`; None if there are none."""
+    """Returns the span of the ids that differ from `execution` only in the low `bits`; None if no such execution
+    exists.
+    """
     view.catch_up()
     value = view.get(view.tables.execution_index, _span_key(bits, execution))
     return None if value is None else _SPAN.unpack(value)
 
 
 def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
-    """The first id and the bits of the newest section with any of these kinds, up to the execution's; else (0, 0)."""
+    """Finds the last section, up to that of `execution`, that has an execution of these kinds.
+
+    Returns the section's first id and its bitmap for these kinds, or (0, 0) if there is none.
+    """
     view.catch_up()
     cursor = view.cursor(view.tables.execution_index)
     found = {0: 0}
@@ -91,21 +99,25 @@ def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[i
 
 
 class IndexBuffer:
-    """Gathers changes to the index, and writes each section once before a commit.
+    """Buffers changes to the index, and writes each section once before the commit. Only the core thread uses it.
 
-    A scattered lease touches a section for nearly every execution. The rows do not depend on when they are written.
+    Without the buffer, a lease of scattered executions would rewrite a section for nearly every execution.
+
+    Invariant: the resulting rows do not depend on when the buffer is flushed, since replicas commit at different
+    entries.
     """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        # By section: the new kind of each execution, the lowest id first; and times that the section's spans must hold.
+        # By section: a byte for each execution, with its new kind (0: not listed) or _UNCHANGED; and below, the times
+        # that the section's spans must enclose.
         self._new_kinds: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
         self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
 
     def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
-        """Records the present state of these executions. `ended_by_ms` bounds their ends.
+        """Records the current state of these executions. `ended_by_ms` is an optional upper bound on their end times.
 
-        Dead letters must come as segments.
+        Dead letters must be passed as segments.
         """
         new_kinds, times_ms = self._new_kinds, self._times_ms
         for one in changed:
@@ -143,7 +155,7 @@ class IndexBuffer:
 
 
 def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
-    """Turns the times of sections into the times of their spans, by key."""
+    """Converts times by section into times by the key of each span that covers the section."""
     spans: dict[bytes, list[int]] = {}
     for section, its_ms in times_ms.items():
         bounds_ms = min(its_ms), max(its_ms)
@@ -153,7 +165,10 @@ def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
 
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
-    """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
+    """Removes deleted executions, given as (first, end) ranges, from the index.
+
+    `newest_until(id)` must return the highest remaining execution id up to `id`.
+    """
     gone = bits_of(ranges)
     write_sections(writer, {section: {0: bits} for section, bits in gone.items()}, {})
     for section in gone:
@@ -165,7 +180,7 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
 
 
 def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
-    """The kind of a segment, 0 for none, and bounds on its change times."""
+    """Returns a segment's kind (0 if it is not listed), and bounds on its executions' change times."""
     status = one.status
     if not one.extra:
         return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
@@ -177,7 +192,7 @@ def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
 
 
 def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
-    """The bits of these ranges of ids, by section."""
+    """Returns the bitmap of these (first, end) ranges of ids, by section."""
     found: dict[int, int] = {}
     for first, end in ranges:
         section, bits = first >> SECTION_BITS, (1 << end - first) - 1 << first % _SECTION
@@ -188,7 +203,9 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
 
 
 def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: dict[int, list[int]]) -> None:
-    """Moves bits to their kinds, and widens spans to hold these times. Both are given by section."""
+    """Sets the kinds of executions, given as bitmaps by section and kind, and widens the spans to enclose
+    `times_ms`.
+    """
     table, spans = writer.tables.execution_index, _spans(times_ms)
     stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
     values: dict[bytes, bytes] = {}

@@ -1,8 +1,8 @@
-"""The rows that keep handlers' output and progress. From level 3 on.
+"""The layouts of the output and the progress that handlers report. They exist from level 3 on.
 
 outputs: (execution u64, token u64) -> utf-8
-progress: execution u64 -> token u64, sequence u64, attempt u16, time_ms u64, total f64, message (u16 length, utf-8),
-    then the value
+progress: execution u64 -> token u64, sequence u64, attempt u16, time_ms u64, total f64,
+    message (u16 length, utf-8), then the value
 """
 
 import struct
@@ -14,7 +14,7 @@ _HEAD = struct.Struct(">QQHQd")
 
 
 class ProgressRow(NamedTuple):
-    """An execution's last progress, decoded."""
+    """An execution's latest progress report, decoded."""
 
     token: int
     sequence: int

@@ -1,10 +1,10 @@
-"""Failed attempts of neighbouring executions, kept in one row. From level 2 on.
+"""Stores the failed attempts of consecutive executions in one row, to make mass failures cheap. From level 2 on.
 
-    shared_attempts: (first execution u64, token u64) -> the length u16 of an AttemptRow with the fields that all share,
-        that row, then the executions as they were after the attempt (execution_columns.pack), all of one chunk
+    shared_attempts: (first execution u64, token u64) -> length u16, an AttemptRow of that length with the common
+        fields, then the executions as they were after the attempt (columns.pack), all from one chunk
     meta: META_COUNT -> the number of attempts in all these rows u64
 
-A row keeps its key when its first execution is removed.
+A row keeps its key even after its first execution is removed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,7 +27,10 @@ def count(reader: Reader) -> int:
 
 
 def add(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
-    """Each segment lies within a chunk, and has the attempt's number, times and errors. `common` has the rest."""
+    """Stores the attempts of these failed executions. Each segment must lie within one chunk.
+
+    The segments provide the attempt's number, times and errors, and `common` provides the other fields.
+    """
     packed = common.pack()
     head = rows.TEXT_LENGTH.pack(len(packed)) + packed
     writer.put_many(
@@ -39,7 +42,7 @@ def add(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
 
 
 def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
-    """The attempt that has just failed, by the execution's row."""
+    """Returns an attempt from the `common` fields and the execution's row as it was right after the attempt."""
     row = rows.ExecutionRow.unpack(execution_row)
     times_ms = row.leased_ms, row.started_ms, row.ended_ms
     error = cut_error(row.error)
@@ -47,7 +50,7 @@ def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
 
 
 def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
-    """An execution's recorded attempts, whether shared or in rows of their own."""
+    """Yields up to MAX_ATTEMPTS of an execution's attempts, newest first, from this table and from `attempts`."""
     found: dict[int, tuple[bytes, Segment | None]] = {}
     for key, head, segments in _rows_of(reads, execution >> CHUNK_BITS):
         for one in segments:
@@ -68,7 +71,7 @@ def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
 
 
 def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
-    """Removes the shared attempts of executions, given in order of id."""
+    """Removes the shared attempts of these executions, which must be in order of id."""
     table = writer.tables.shared_attempts
     if not writer.has_rows(table):
         return
@@ -91,7 +94,7 @@ def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
 
 
 def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, list[Segment]]]:
-    """The key, the head and the executions of each row of a chunk."""
+    """Yields the key, the packed common fields and the segments of each row of a chunk."""
     cursor = reads.cursor(reads.tables.shared_attempts)
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(chunk << CHUNK_BITS)) else ():
         if keys.unpack_pair(key)[0] >> CHUNK_BITS != chunk:

@@ -1,7 +1,8 @@
-"""A column of texts that differ little, such as the errors of many jobs during one outage.
+"""Compresses a list of texts that differ little, such as the errors of many jobs during one outage.
 
-The column holds a template with holes, then each text's fillings for them. Equal texts have no holes and no fillings,
-so a plain text is a column too. The two separators are bytes that UTF-8 never uses.
+The packed form, a *column*, has a template with holes, followed by each text's fillings for the holes. For example, "no
+user 17" and "no user 42" become the template "no user _" with the fillings "17" and "42". Equal texts need no holes and
+no fillings, so a plain text is a valid column too. The two separators are bytes that never occur in UTF-8.
 """
 
 from collections.abc import Sequence
@@ -12,10 +13,10 @@ _TO_SPACES = bytes.maketrans(_HOLE + _NEXT, b"  ")
 
 
 def pack(texts: Sequence[str]) -> bytes:
-    """The column of one or more texts. Each line gets at most one hole."""
+    """Packs one or more texts into a column. Each line of the template gets at most one hole."""
     template: list[bytes] = []
     holes: list[list[bytes]] = []
-    # Errors of one outage often differ in their first line alone, and then their tracebacks need no splitting.
+    # The errors of one outage often differ only in their first line. Their tracebacks then need not be split.
     _, line_break, rest = texts[0].partition("\n")
     has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
     breaks = 1 if has_one_rest else min([text.count("\n") for text in texts])
@@ -37,7 +38,7 @@ def _common_start(texts: Sequence[str]) -> str:
 
 
 class Texts:
-    """A column that was opened for reading."""
+    """Reads the texts of a column from `pack`."""
 
     def __init__(self, column: bytes) -> None:
         self._template, *self._fillings = column.split(_NEXT)
@@ -49,12 +50,12 @@ class Texts:
         return b"".join(chain.from_iterable(pairs))
 
     def part(self, start: int, stop: int) -> bytes:
-        """The column of some of the texts. The column of a single text is that text."""
+        """Returns the column of the texts from `start` to before `stop`. The column of a single text is that text."""
         return self.text(start) if stop == start + 1 else _NEXT.join([self._template, *self._fillings[start:stop]])
 
 
 def is_valid(column: bytes, count: int, max_bytes: int) -> bool:
-    """Whether the column holds `count` texts of at most `max_bytes` in UTF-8."""
+    """Whether the column is well formed, with `count` texts in UTF-8 of at most `max_bytes` each."""
     try:
         column.translate(_TO_SPACES).decode()
     except UnicodeDecodeError:

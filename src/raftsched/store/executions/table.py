@@ -1,7 +1,10 @@
-"""The executions: by id as rows, and whole ranges of them as columns.
+"""Reads and writes executions, and hides whether each is stored as a row or in columns.
 
-Where many neighbours are in one state they are stored as columns (executions/columns.py); a few are rows of their own,
-so that a change of one execution does not touch many. Nothing else reads or writes these two tables.
+Long runs of consecutive executions in one state are stored as *segments* of columns, in *chunks* of 64 ids
+(columns.py). The others are stored as separate rows, so that changing one does not rewrite many. No other module reads
+or writes these two tables.
+
+Invariant: each execution is in exactly one of the two tables.
 """
 
 from __future__ import annotations
@@ -27,18 +30,19 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
 
-# Fewer neighbours in one state are rows of their own.
+# A shorter run of consecutive executions in one state is stored as rows.
 FEWEST_IN_COLUMNS = 8
-# So are neighbours whose errors differ much: a change to one execution copies its whole chunk.
+# A segment whose errors take more bytes than this for each execution is stored as rows too, because a change to one
+# execution copies its whole chunk.
 EXTRA_BYTES_EACH = 256
-# Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
+# The most decoded chunks that the writing thread caches, about 40 MB. A cache that grows beyond this is cleared.
 CACHED_CHUNKS = 2_048
-# One lease turns so many chunks into rows at most, which takes some 10 ms.
+# The most chunks whose segments one lease converts into rows, which takes about 10 ms.
 MOST_CONVERTED_CHUNKS = 100
 
-# (first id, how many)
+# (first id, count)
 IdRange = tuple[int, int]
-# From the first id to before the second.
+# (first id, the id after the last)
 Range = tuple[int, int]
 
 
@@ -55,7 +59,7 @@ class Reads(Protocol):
 
 
 class ExecutionReader:
-    """Rows by the 8-byte keys of ids."""
+    """Reads executions as rows or as segments. A parameter named `number` is an execution's 8-byte key."""
 
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
@@ -63,7 +67,7 @@ class ExecutionReader:
         self._columns = reads.tables.execution_columns
 
     def get(self, number: bytes) -> bytes | None:
-        """The row of an execution."""
+        """Returns an execution's row, or None if it does not exist."""
         row = self._reads.get(self._rows, number)
         if row is not None:
             return row
@@ -75,7 +79,7 @@ class ExecutionReader:
         return None
 
     def newest_until(self, execution: int) -> int:
-        """The newest id that exists, up to this one; 0 if there is none."""
+        """Returns the highest existing id that is at most `execution`, or 0 if there is none."""
         cursor = self._reads.cursor(self._rows)
         newest = keys.unpack_id(cursor.key()) if seek_back(cursor, keys.pack_id(execution)) else 0
         cursor = self._reads.cursor(self._columns)
@@ -87,7 +91,7 @@ class ExecutionReader:
         return newest
 
     def get_many(self, numbers: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
-        """(key, row) of the executions that exist, in the order asked for."""
+        """Returns (key, row) for the executions that exist, in the requested order."""
         asked = list(numbers)
         found = self._reads.get_many(self._rows, asked)
         if len(found) == len(asked):
@@ -100,14 +104,14 @@ class ExecutionReader:
         return [(number, row) for number in asked if (row := known.get(number)) is not None]
 
     def get_all(self, numbers: Sequence[bytes]) -> list[bytes]:
-        """The rows of executions that must exist, in the order asked for. Raises ImpossibleState when one does not."""
+        """Returns the executions' rows in the requested order. Raises ImpossibleState if one does not exist."""
         found = self.get_many(numbers)
         if len(found) != len(numbers):
             raise ImpossibleState(f"{len(numbers) - len(found)} executions are missing that others refer to")
         return [row for _, row in found]
 
     def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Keys and rows in order of id, from `start` on; nothing may be written meanwhile."""
+        """Yields (key, row) in order of id, from the key `start` on. Nothing may be written during the scan."""
         rows = self._reads.cursor(self._rows)
         has_rows = rows.set_range(start) if start else rows.first()
         return merge(rows.iternext() if has_rows else (), self._scan_columns(keys.unpack_id(start) if start else 0))
@@ -122,7 +126,7 @@ class ExecutionReader:
                     yield from one.part(max(start, one.first), one.end).items()
 
     def segments(self, id_ranges: Sequence[IdRange]) -> list[Segment]:
-        """Executions that must exist, in this order. Raises ImpossibleState when one does not."""
+        """Like `find`, but raises ImpossibleState if an execution does not exist."""
         found = self.find(id_ranges)
         missing = sum(count for _, count in id_ranges) - groups.count(found)
         if missing:
@@ -130,7 +134,7 @@ class ExecutionReader:
         return found
 
     def find(self, id_ranges: Sequence[IdRange]) -> list[Segment]:
-        """The executions of these ranges that exist, in this order."""
+        """Returns the existing executions of these ranges as segments, in the requested order."""
         wanted = [(first, first + count) for first, count in id_ranges if count]
         found, gaps = self._in_columns(wanted)
         alone = [columns.of_row(int.from_bytes(key), row) for key, row in self._find_rows(gaps)] if gaps else []
@@ -143,7 +147,9 @@ class ExecutionReader:
         return [one for first, end in wanted for one in found[bisect_left(firsts, first) : bisect_left(firsts, end)]]
 
     def _in_columns(self, ranges: Sequence[Range]) -> tuple[list[Segment], list[Range]]:
-        """The parts of these ranges that are kept as columns, and the ranges that are not; both in the given order."""
+        """Returns the parts of these ranges that are stored as columns, and the remaining ranges, both in the given
+        order.
+        """
         found, gaps = [], []
         spans = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
         chunks = self._chunks({number for span in spans for number in span})
@@ -164,7 +170,7 @@ class ExecutionReader:
         return found, gaps
 
     def _find_rows(self, ranges: Iterable[Range]) -> list[tuple[bytes, bytes]]:
-        """The keys and rows of executions in these ranges that are kept as rows, in any order."""
+        """Returns (key, row) for the executions in these ranges that are stored as rows, in any order."""
         alone: list[bytes] = []
         found: list[tuple[bytes, bytes]] = []
         cursor = self._reads.cursor(self._rows)
@@ -180,32 +186,41 @@ class ExecutionReader:
         return found + self._reads.get_many(self._rows, alone) if alone else found
 
     def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
-        """The segments of at least these chunks. A chunk that does not exist has none."""
+        """Returns the segments by chunk number, for at least these chunks.
+
+        A chunk that does not exist has an empty list.
+        """
         found = dict(self._reads.get_many(self._columns, map(keys.pack_id, numbers)))
         return {number: columns.unpack(number, found.get(keys.pack_id(number), b"")) for number in numbers}
 
 
 class Executions(ExecutionReader):
-    """Reads like ExecutionReader, and writes. Every write of an execution counts for the writer's digest."""
+    """Reads and writes executions in the write transaction, on the core thread, and keeps the execution index current.
+
+    The choice between rows and columns affects the state's digest, so every replica must make it identically.
+
+    Invariant: each chunk in `_cached` equals the stored chunk, because all writes go through this object.
+    """
 
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
         self._writer = writer
+        # The decoded segments, by chunk number.
         self._cached: dict[int, list[Segment]] = {}
         self._index_buffer = execution_index.IndexBuffer(writer)
-        # The rest of the present lease's allowance.
+        # How many more chunks the current lease may convert into rows. `begin_lease` resets it.
         self._chunks_to_convert = 0
-        # Told of all executions that are put, unless the caller says that they keep the `same_state`.
+        # Called with the executions of each write, unless the caller passes `same_state`. It feeds the change feed.
         self.on_transition: Callable[[Sequence[Group]], None] | None = None
 
     def begin_lease(self) -> None:
         self._chunks_to_convert = MOST_CONVERTED_CHUNKS
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:
-        """Like `find`, for different ids. Executions that are stored as rows come in few groups.
+        """Like `find`, for distinct ids. Executions that are stored as rows are returned in a few large groups.
 
-        A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
-        will most likely be picked too, and would each rewrite the chunk.
+        With `to_lease`, a segment from which only a few executions are picked is converted into rows. Its other
+        executions will probably be picked singly too, and each would otherwise rewrite the chunk.
         """
         found: list[Group] = []
         done = 0
@@ -236,7 +251,10 @@ class Executions(ExecutionReader):
         return found
 
     def _convert_to_rows(self, ids: Sequence[int]) -> dict[bytes, bytes]:
-        """Turns the segments that hold these executions into rows, within the allowance, and returns the rows."""
+        """Converts the segments that contain these executions into rows, as far as the lease may.
+
+        Returns the new rows.
+        """
         wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_convert]
         self._chunks_to_convert -= len(numbers)
         chunks = self._chunks(numbers)
@@ -260,19 +278,20 @@ class Executions(ExecutionReader):
         self.put_groups([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
 
     def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes], *, same_state: bool = False) -> None:
-        """Writes rows in any order. If an execution is named twice, its last row counts."""
+        """Writes rows, given in any order. If an execution appears twice, its last row wins."""
         by_id = dict(zip(id_columns.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
         self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
-        # Executions given one by one count as a row each, even where they become columns.
+        # Each execution is charged to the command's budget as one row, even if it ends up in columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
     def put_groups(
         self, changed: Sequence[Group], *, same_state: bool = False, are_new: bool = False, ended_by_ms: int = 0
     ) -> None:
-        """Adds or replaces executions. Segments come in order of id, and row groups are new or stem from `gather`.
+        """Inserts or replaces executions. Segments must be in order of id, and row groups must be new or come from
+        `gather`.
 
-        A bound on the executions' ends, `ended_by_ms`, saves the index reading each.
+        `ended_by_ms` is an optional upper bound on the executions' end times, which saves the index from reading each.
         """
         if self.on_transition is not None and not same_state:
             self.on_transition(changed)
@@ -293,12 +312,12 @@ class Executions(ExecutionReader):
         self.index(changed, ended_by_ms)
 
     def _stays_a_row(self, one: Segment) -> bool:
-        """Whether a lone execution can be written without a look at its neighbours."""
+        """Whether this is a single execution whose chunk has no columns, so that it can simply be written as a row."""
         chunk = one.first >> CHUNK_BITS
         return one.count == 1 and not self._chunks((chunk,))[chunk]
 
     def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
-        """Records the present state of these executions in the execution index."""
+        """Records the current state of these executions in the execution index."""
         self._index_buffer.note(changed, ended_by_ms)
 
     def _unindex(self, id_ranges: Sequence[IdRange]) -> None:
@@ -306,7 +325,7 @@ class Executions(ExecutionReader):
         execution_index.forget(self._writer, [(first, first + count) for first, count in id_ranges], self.newest_until)
 
     def delete(self, numbers: Sequence[bytes]) -> None:
-        """Removes executions that must exist, given in order of id."""
+        """Deletes executions, which must exist and be in order of id."""
         id_ranges = columns.ranges(id_columns.unpack_ids(b"".join(numbers)))
         self._replace((), [span for first, count in id_ranges for span in columns.chunk_spans(first, first + count)])
         self._unindex(id_ranges)
@@ -323,7 +342,10 @@ class Executions(ExecutionReader):
         return self._cached
 
     def _replace(self, segments: Sequence[Segment], ranges: Sequence[Range]) -> None:
-        """Puts segments in place of the executions in these ranges; both in order of id, and cut where chunks begin."""
+        """Replaces the executions in `ranges` with `segments`.
+
+        Both must be in order of id, and split at chunk boundaries.
+        """
         new: dict[int, list[Segment]] = {}
         for one in segments:
             new.setdefault(one.first >> CHUNK_BITS, []).append(one)
@@ -354,7 +376,7 @@ class Executions(ExecutionReader):
             self._replace_rows(alone, gaps)
 
     def _replace_rows(self, alone: Sequence[Segment], ranges: Sequence[Range]) -> None:
-        """Writes `alone` as rows, and removes all other rows in these ranges."""
+        """Writes the segments `alone` as rows, and deletes all other rows in these ranges."""
         numbers = groups.numbers(alone)
         stays = set(numbers)
         rewritten = {(one.first, one.first + one.count) for one in alone}
@@ -371,7 +393,9 @@ def is_kept_in_columns(one: Segment) -> bool:
 
 
 def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list[Segment], int]:
-    """The executions outside the ranges, which are in order, and the number of executions inside."""
+    """Returns the parts of the segments that lie outside the sorted ranges, and the number of executions
+    inside them.
+    """
     left, inside = [], 0
     for one in segments:
         at, stop = one.first, one.first + one.count
@@ -390,5 +414,8 @@ def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list
 
 
 def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
-    """The execution to go on at where `gone` is not kept any more; it may be gone too. NO_EXECUTION: history ends."""
+    """Returns the key at which a job's history continues, given the key of an execution that retention has removed.
+
+    That execution may have been removed too. Returns NO_EXECUTION where the history ends.
+    """
     return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION

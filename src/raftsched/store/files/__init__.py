@@ -1,1 +1,1 @@
-"""LMDB's files as bytes on a disk: their structure, space and durability, and backups."""
+"""Works on LMDB's files directly: structure checks, disk space, durable renames, and the format of backups."""

@@ -1,7 +1,7 @@
-"""The layout of a backup file: a header, a copy of the store, and a checksum over both.
+"""Writes and reads backup files, which consist of a header, a copy of the store, and a checksum.
 
-Line 1: "raftsched backup 1". Line 2: the header, as JSON. Then `size` bytes, an LMDB file as Store.copy_to writes it.
-Then 32 bytes: SHA-256 over everything before them.
+Line 1 is "raftsched backup 1", and line 2 is the header as JSON. Then come `size` bytes: an LMDB file as Store.copy_to
+writes it. The last 32 bytes are the SHA-256 hash of everything before them.
 """
 
 import hashlib
@@ -24,7 +24,7 @@ _HEADER_MAX_BYTES = 4_096
 
 @dataclass(frozen=True, slots=True)
 class BackupHeader:
-    """`index`, `term` and `digest` (hex) are those of the state; `now_ms` is its replicated clock, in milliseconds."""
+    """Describes the backed-up state: its log index and term, its digest in hex, and its replicated clock `now_ms`."""
 
     cluster_id: str
     node: int
@@ -34,7 +34,7 @@ class BackupHeader:
     now_ms: int
     jobs: int
     executions: int
-    # Names the level, see formats.py. Release 0.1.0 refuses a header with any further key.
+    # The format number implies the level (formats.py). Add no field: release 0.1.0 rejects a header with unknown keys.
     state_format: int
     size: int
     version: str
@@ -43,7 +43,7 @@ class BackupHeader:
 def describe(
     state: meta_rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.LEVEL_1
 ) -> BackupHeader:
-    """The header of a backup of this state, whose copy has `size` bytes."""
+    """Returns the header for a backup of this state, whose copy has `size` bytes."""
     return BackupHeader(
         cluster_id=cluster_id,
         node=node,
@@ -60,7 +60,7 @@ def describe(
 
 
 def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
-    """The bytes of the backup file for this copy of a store, in pieces that fit into memory and a message."""
+    """Yields the backup file for this copy of a store, in pieces that are small enough for one gRPC message each."""
     checksum = hashlib.sha256()
     head = MAGIC + json.dumps(asdict(header)).encode() + b"\n"
     checksum.update(head)
@@ -73,24 +73,26 @@ def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
 
 
 def stated_bytes(first_piece: bytes) -> int | None:
-    """The size of the whole file that starts with this piece of `backup_chunks`; None for any other data."""
+    """Returns the size of the whole file, from the first piece of `backup_chunks`; None if the data is
+    anything else.
+    """
     if not first_piece.startswith(MAGIC):
         return None
     return len(first_piece) + BackupHeader(**json.loads(first_piece.removeprefix(MAGIC))).size + CHECKSUM_BYTES
 
 
 def read_backup(path: Path, take: Callable[[bytes], object] = lambda _data: None) -> BackupHeader:
-    """Checks a backup file from beginning to end and hands the copy of the store to `take`, in pieces.
+    """Verifies a backup file, passes its copy of the store to `take` in pieces, and returns its header.
 
-    The pieces are valid only once this function has returned. Raises StoreCorrupt with what is wrong, OtherFormat,
-    OSError.
+    The pieces may be trusted only once this function has returned, because the checksum comes last. Raises StoreCorrupt
+    with the reason, OtherFormat or OSError.
     """
     with path.open("rb") as file:
         return read_backup_from(file, path, take)
 
 
 def read_backup_from(file: IO[bytes], path: Path, take: Callable[[bytes], object] = lambda _data: None) -> BackupHeader:
-    """Works like `read_backup`, in one pass, so `file` may be a pipe. `path` names it in errors."""
+    """Like `read_backup`, for an open file. It never seeks, so `file` may be a pipe. `path` names it in errors."""
     magic = file.readline(len(MAGIC))
     if magic != MAGIC:
         raise StoreCorrupt(f"{path} is not a raftsched backup of format 1")
@@ -100,20 +102,20 @@ def read_backup_from(file: IO[bytes], path: Path, take: Callable[[bytes], object
         header = BackupHeader(**json.loads(line))
         left = int(header.size)
     except (ValueError, TypeError):
-        raise StoreCorrupt(f"{path} is damaged: its header cannot be read") from None
+        raise StoreCorrupt(f"{path} is corrupt: its header cannot be read") from None
     while left > 0:
         data = file.read(min(left, CHUNK_BYTES))
         if not data:
-            raise StoreCorrupt(f"{path} is cut short: {left} bytes of the state are missing")
+            raise StoreCorrupt(f"{path} is truncated: {left} bytes of the state are missing")
         checksum.update(data)
         take(data)
         left -= len(data)
     found = file.read(CHECKSUM_BYTES)
     if len(found) < CHECKSUM_BYTES:
-        raise StoreCorrupt(f"{path} is cut short: its checksum is missing")
+        raise StoreCorrupt(f"{path} is truncated: its checksum is missing")
     if found != checksum.digest():
-        raise StoreCorrupt(f"{path} is damaged: its checksum differs")
+        raise StoreCorrupt(f"{path} is corrupt: its checksum differs")
     if file.read(1):
-        raise StoreCorrupt(f"{path} is damaged: something follows its end")
+        raise StoreCorrupt(f"{path} is corrupt: something follows its end")
     check_level(path, level_of_format(header.state_format), header.version)
     return header

@@ -1,7 +1,7 @@
-"""Takes disk space for a file, and gives the space of an LMDB file's free pages back, both with fallocate(2).
+"""Reserves disk space for a file, and returns an LMDB file's free pages to the file system, both with fallocate(2).
 
-LMDB never shortens its file, and a compact copy needs room that a full disk lacks. Holes need none. LMDB does not read
-a free page, so a hole in its place is safe whenever LMDB itself may overwrite the page.
+LMDB never shrinks its file, and a compacted copy needs space that a full disk lacks. Punching holes needs none. LMDB
+does not read a free page, so a hole is safe wherever LMDB itself may overwrite the page.
 """
 
 import ctypes
@@ -23,7 +23,7 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def allocated_bytes(path: Path) -> int:
-    """The disk space that a file takes; 0 when there is no such file."""
+    """Returns the disk space that a file occupies, or 0 if it does not exist."""
     try:
         return path.stat().st_blocks * _BLOCK_BYTES
     except FileNotFoundError:
@@ -31,7 +31,10 @@ def allocated_bytes(path: Path) -> int:
 
 
 def allocate(path: Path, size: int) -> None:
-    """Makes a file that takes `size` bytes of its disk, without writing them. Raises OSError, and leaves no file."""
+    """Creates a file that occupies `size` bytes, without writing them.
+
+    On failure it raises OSError and leaves no file.
+    """
     try:
         with path.open("wb") as file:
             _fallocate(file.fileno(), 0, 0, size)
@@ -41,9 +44,10 @@ def allocate(path: Path, size: int) -> None:
 
 
 def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, within_s: float) -> int:
-    """Turns pages freed before a commit into holes, and returns the bytes gained. No write transaction may be open.
+    """Punches holes for pages that were freed before the commit `freed_before`, and returns the bytes gained.
 
-    The pages freed last go first, since LMDB needs them last. Raises OSError and StoreCorrupt.
+    It stops after `wanted_bytes` or `within_s`. The most recently freed pages go first, since LMDB reuses them last. No
+    write transaction may be open. Raises OSError and StoreCorrupt.
     """
     before, gained, end_s = allocated_bytes(data), 0, None
     with data.open("r+b", buffering=0) as file:
@@ -51,19 +55,20 @@ def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, with
             for offset, size in _free_ranges(Pages(file.fileno()), freed_before):
                 if not _has_data(file.fileno(), offset, size):
                     continue
-                # Counted from the first new hole, so that old holes cannot use up every call's time.
+                # The time limit starts at the first new hole, so that skipping old holes cannot use up every call's
+                # time.
                 end_s = end_s or time.monotonic() + within_s
                 _fallocate(file.fileno(), _PUNCH_HOLE | _KEEP_SIZE, offset, size)
                 gained = before - allocated_bytes(data)
                 if gained >= wanted_bytes or time.monotonic() >= end_s:
                     break
         except UNREADABLE as error:
-            raise StoreCorrupt(f"{data} is damaged in its list of free pages: {error}") from error
+            raise StoreCorrupt(f"{data} is corrupt in its list of free pages: {error}") from error
     return max(0, gained)
 
 
 def _free_ranges(pages: Pages, freed_before: int) -> Iterator[tuple[int, int]]:
-    """Yields (offset, size) in bytes."""
+    """Yields (offset, size), in bytes, for each run of pages that were freed before the commit `freed_before`."""
     root = max(pages.roots(), key=lambda root: root.commit)
     for commit, free in pages.free_pages(root):
         if commit < freed_before:
@@ -95,7 +100,7 @@ def _has_data(descriptor: int, offset: int, size: int) -> bool:
 
 
 def _fallocate(descriptor: int, mode: int, offset: int, size: int) -> None:
-    # os.posix_fallocate makes no holes, and writes every block where the file system lacks the call.
+    # os.posix_fallocate cannot punch holes, and falls back to writing every block if the file system lacks the call.
     if not hasattr(_LIBC, "fallocate"):
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
     if _LIBC.fallocate(descriptor, mode, ctypes.c_int64(offset), ctypes.c_int64(size)):

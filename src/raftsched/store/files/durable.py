@@ -1,5 +1,6 @@
-"""Changes to directories that last: until a directory is synced, a power loss may take back the names it was given or
-lost.
+"""Creates files and directories so that they survive a power loss.
+
+Until a directory is synced, a power loss may undo the creation, renaming or removal of its entries.
 """
 
 import os
@@ -16,16 +17,16 @@ def sync_directory(directory: Path) -> None:
 
 
 def make_directory(directory: Path) -> None:
-    """Makes the directory and its missing parents, for this user only. Raises OSError."""
+    """Creates the directory, accessible only to this user, and its missing parents. Raises OSError."""
     missing = [one for one in (directory, *directory.parents) if not one.exists()]
-    # Payloads are nobody else's business.
+    # The data includes jobs' payloads, which other users must not read.
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     for made in missing:
         sync_directory(made.parent)
 
 
 def write_file(file: Path, text: str) -> None:
-    """Writes the file whole or, whatever happens, leaves the old one. Raises OSError."""
+    """Replaces the file atomically and durably: after a crash it has the old text or the new. Raises OSError."""
     new = file.with_name(f"{file.name}.new")
     with new.open("w", encoding="utf-8") as opened:
         opened.write(text)

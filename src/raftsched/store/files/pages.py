@@ -1,6 +1,7 @@
-"""Reads the parts of an LMDB file that LMDB has no call for: both root pages, and the list of free pages.
+"""Parses the parts of an LMDB file that LMDB's API does not expose: the two meta pages, and the list of free pages.
 
-The layout is that of LMDB 0.9 on 64 bits (MDB_meta, MDB_db, MDB_page and MDB_node in mdb.c).
+This module calls LMDB's meta pages *root pages*. The layout is that of LMDB 0.9 on 64-bit systems (MDB_meta, MDB_db,
+MDB_page and MDB_node in mdb.c).
 """
 
 import os
@@ -9,26 +10,29 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 ROOT_PAGES = 2
-# A root page: the records of the free table and the main table, the last page in use, the commit's number.
+# A root page: the records of the free-page table and the main table, the last page in use, and the transaction id.
 _ROOT = struct.Struct("=40x48s48sQQ")
 _ROOT_END = struct.Struct("=QQ")
 _PAGE_BYTES = struct.Struct("=40xI")
-# A table's record: the depth of its tree, and its top page.
+# A table's record: the depth of its B-tree, and the number of its top page.
 _TABLE = struct.Struct("=6xH32xQ")
-# A page's head: its number, its kind, the end of the list of rows that follows.
+# A page header: the page's number, its kind, and the end of the list of row offsets that follows.
 _PAGE = struct.Struct("=Q2xHH2x")
 _BRANCH, _LEAF = 1, 2
-# A row's head: the value's size and flags (in a branch: the low and high bits of a page number), the key's size.
+# A row header: the value's size and flags (in a branch page: the low and high bits of a page number), and the key's
+# size.
 _ROW = struct.Struct("=IHH")
 _VALUE_ON_OWN_PAGES = 1
 _NUMBER = struct.Struct("=Q")
-# The errors raised for pages that are damaged or have been used again.
+# The errors raised for pages that are corrupt or have been reused.
 UNREADABLE = (LookupError, struct.error)
 
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """A root page. Commits write the two in turn, and LMDB opens the root with the higher `commit`."""
+    """A root page. Commits alternate between the two, and LMDB opens the one with the higher transaction
+    id, `commit`.
+    """
 
     slot: int
     free_table: bytes
@@ -38,7 +42,7 @@ class Root:
 
 
 class Pages:
-    """An open LMDB file, to which nothing commits meanwhile. Every call may raise UNREADABLE and OSError."""
+    """Reads an open LMDB file, to which nothing may commit meanwhile. Every method may raise UNREADABLE and OSError."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -54,23 +58,26 @@ class Pages:
         return [Root(slot, *_ROOT.unpack_from(self._page(slot))) for slot in range(ROOT_PAGES)]
 
     def find(self, table: bytes, key: bytes) -> bytes:
-        """The value of a key in a small table, which is given by its record."""
+        """Returns the value of a key in a small table. `table` is the table's record."""
         return dict(self._rows(*_TABLE.unpack(table)))[key]
 
     def free_pages(self, root: Root) -> Iterator[tuple[int, Sequence[int]]]:
-        """Yields commits, newest first, each with the pages that are free since that commit, in descending order."""
+        """Yields each transaction id, newest first, with the pages that it freed, in descending order."""
         for key, value in self._rows(*_TABLE.unpack(root.free_table)):
             (count,) = _NUMBER.unpack_from(value)
             yield _NUMBER.unpack(key)[0], struct.unpack_from(f"={count}Q", value, _NUMBER.size)
 
     def renumber(self, root: Root, *, last_page: int, commit: int) -> None:
-        """Changes a root page durably, with one write inside one sector."""
+        """Durably overwrites a root page's last page and transaction id.
+
+        The write is atomic, as it lies within one sector.
+        """
         offset = root.slot * self.page_bytes + _ROOT.size - _ROOT_END.size
         os.pwrite(self._descriptor, _ROOT_END.pack(last_page, commit), offset)
         os.fsync(self._descriptor)
 
     def _rows(self, depth: int, number: int) -> Iterator[tuple[bytes, bytes]]:
-        """Yields the keys and values below a page, last first."""
+        """Yields the keys and values of the subtree at page `number`, in descending order."""
         if depth == 0:
             return
         page = self._page(number)

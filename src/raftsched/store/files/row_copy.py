@@ -1,10 +1,13 @@
-"""Copies a store row by row. It is slower than LMDB's compacting copy, but does not rely on the list of free pages."""
+"""Copies a store row by row, as a fallback for Store.copy_to.
+
+It is slower than LMDB's compacting copy, but also works for a file that has leaked pages.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 
 import lmdb
 
-# Bounds on one transaction of the copy: its memory, and how long it keeps the interpreter from other threads.
+# The size of one transaction of the copy. It bounds the memory, and how long other threads wait for the GIL.
 BATCH_ROWS = 2_000
 BATCH_BYTES = 4 << 20
 
@@ -12,7 +15,7 @@ Row = tuple[bytes, bytes]
 
 
 def copy_rows(tables: Mapping[str, Iterable[Row]], target: lmdb.Environment) -> None:
-    """Writes the ascending rows of each named table into an empty environment, and syncs it. Raises lmdb.Error."""
+    """Writes the rows of each named table, in key order, into an empty environment, and syncs it. Raises lmdb.Error."""
     for name, table_rows in tables.items():
         table = target.open_db(name.encode())
         for batch in _batches(table_rows):

@@ -1,7 +1,7 @@
-"""Looks through an LMDB file before LMDB opens it: following a damaged page would kill the process without a word.
+"""Checks an LMDB file's structure before LMDB opens it, because following a corrupt page could crash the process.
 
-LMDB has no checksums. This check sees whether every page fits its place in the tree, and is used once. Damage inside of
-values is not seen here; replicas find it by comparing their content, see content.py.
+LMDB has no checksums. This check verifies that every page fits its position in the tree, and is used only once. It
+cannot see corruption inside values; replicas find that by comparing their content (store/content.py).
 """
 
 import os
@@ -15,19 +15,20 @@ from lmdb.verify import VerifyError, verify
 
 from raftsched.model.errors import StoreCorrupt
 
-# Files up to this size are looked through at every start, at some 50 MiB a second.
+# Files up to this size are checked at every start, at about 50 MiB a second.
 MAX_BYTES = 128 << 20
-# Space that nothing uses is no danger, and no reason not to start.
+# The verifier's marker for leaked pages, which waste space but are no reason to refuse to start.
 _HARMLESS = "-- a leak"
-# A value that was replaced by a shorter one within its transaction keeps its pages, and LMDB counts them as used.
+# A value that was replaced by a shorter one within its transaction keeps its overflow pages, and LMDB counts them as
+# used. The verifier then reports these two problems, which are harmless.
 _SHRUNK = re.compile(r"(.*) DB: overflow page \d+ header mp_pages (\d+) != OVPAGES\(\d+\)=(\d+)")
 _USED = re.compile(r"(.*) DB: walked (\d+) overflow pages, record says (\d+)")
 
 
 def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
-    """Raises StoreCorrupt, naming the file and what was found. Nothing may have the file open for writing.
+    """Raises StoreCorrupt, with the file's name and the problem found. Nothing may have the file open for writing.
 
-    A file that is not there, is empty or has more than `max_bytes` (None: no bound) passes.
+    A file is not checked if it is missing, empty or larger than `max_bytes` (None: no limit).
     """
     size = data.stat().st_size if data.exists() else 0
     if size == 0 or (max_bytes is not None and size > max_bytes):
@@ -38,14 +39,16 @@ def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
         found = [str(error)]
     if found:
         more = f", and {len(found) - 1} more" if len(found) > 1 else ""
-        raise StoreCorrupt(f"{data} is damaged: {found[0]}{more}")
+        raise StoreCorrupt(f"{data} is corrupt: {found[0]}{more}")
 
 
 def check_end(environment: lmdb.Environment, data: Path) -> None:
-    """Lengthens the file to what its root says, where only pages are missing that nothing uses. Raises StoreCorrupt.
+    """Extends a file that is shorter than its meta page says, if only unused pages are missing. Else raises
+    StoreCorrupt.
 
-    Reading past the file's end would kill the process. LMDB counts, but never writes, pages that it took from the end
-    and gave back within one transaction. A look through the whole file tells whether all other pages are there.
+    Reading past the end of the file would crash the process. A short file can be valid: LMDB counts, but never writes,
+    pages that it allocated at the end and freed again within one transaction. A full structure check distinguishes the
+    two cases.
     """
     needed = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
     size = data.stat().st_size
@@ -59,7 +62,7 @@ def check_end(environment: lmdb.Environment, data: Path) -> None:
 
 
 def _harmful_problems(problems: Iterable[str]) -> list[str]:
-    """The problems that LMDB itself does not cause."""
+    """Returns the verifier's problems, without the harmless ones that LMDB itself causes."""
     found = []
     spare: dict[str, int] = {}
     for problem in problems:

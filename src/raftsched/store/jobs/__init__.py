@@ -1,1 +1,1 @@
-"""The rows beside a job's own: its name, declaration, graph, backfills, calendars and bulk actions."""
+"""The rows related to jobs: names, declarations of `apply`, dependencies, backfills, calendars and bulk actions."""

@@ -1,4 +1,4 @@
-"""How backfills are stored: keys and rows of the table `backfills`. Big-endian, as all keys."""
+"""The keys and rows of the table `backfills`. A backfill runs a recurring job for ticks in the past."""
 
 import struct
 from dataclasses import dataclass
@@ -12,32 +12,35 @@ _BACKFILL = b"\x01"
 _OF_JOB = b"\x02"
 _TICKS = b"\x03"
 _ROW = struct.Struct(">QBQQQQIQQQQQQQ")
-# Ticks of a backfill that stand in one row.
+# The most ticks of a backfill in one row.
 CHUNK = 500
 
 
 def backfill_key(backfill: int) -> bytes:
-    """-> BackfillRow."""
+    """Returns the key of a backfill's BackfillRow."""
     return _BACKFILL + keys.pack_id(backfill)
 
 
 def of_job(job: bytes, backfill: int = 0) -> bytes:
-    """-> empty. By job, so that they can be listed; `job` is its key."""
+    """Returns the key of an empty row that lists a backfill under its job. `job` is the job's key."""
     return _OF_JOB + job + keys.pack_id(backfill)
 
 
 def id_of(key: bytes) -> int:
-    """The backfill of an `of_job` key."""
+    """Returns the backfill's id from an `of_job` key."""
     return keys.unpack_id(key[-keys.ID_BYTES :])
 
 
 def ticks_of(backfill: int) -> bytes:
-    """Prefix of the rows that hold a backfill's ticks."""
+    """Returns the prefix of the rows that hold a backfill's ticks."""
     return _TICKS + keys.pack_id(backfill)
 
 
 def ticks_key(backfill: int, first_ms: int) -> bytes:
-    """-> a column of ascending ticks that are left to fire, the first of which was `first_ms` once."""
+    """Returns the key of a row of ascending ticks that are left to fire.
+
+    `first_ms` is the row's original first tick.
+    """
     return ticks_of(backfill) + keys.pack_id(first_ms)
 
 
@@ -51,17 +54,18 @@ class BackfillRow:
     end_ms: int
     interval_ms: int
     priority: int
-    # The profile of its executions. From level 3 on, it holds only until the job is updated.
+    # The profile of the backfill's executions. From level 3 on, it applies only until the job is updated.
     profile: int
+    # The number of ticks in the period, and below, how many have fired and how many were excluded from the backfill.
     total: int
     fired: int
     passed_over: int
     created_ms: int
-    # While it is RUNNING: when its next step is due, and the execution at which the search for earlier executions goes
-    # on; 0: that is over.
+    # While the backfill is RUNNING: when its next step is due, and the execution at which its scan of the job's history
+    # resumes (0: finished). That scan finds the ticks that have run already.
     next_ms: int
     search: int
-    # When the oldest execution that was looked at fired.
+    # The time at which the oldest execution scanned so far was fired.
     searched_ms: int
 
     @classmethod
@@ -88,7 +92,7 @@ class BackfillRow:
 
 
 def running_backfills(writer: Writer, job_key: bytes) -> dict[int, BackfillRow]:
-    """A job's running backfills, by id."""
+    """Returns a job's running backfills, by id."""
     table = writer.tables.backfills
     numbers = [id_of(key) for key, _ in with_prefix(writer, table, of_job(job_key)[: -keys.ID_BYTES])]
     found = {number: BackfillRow.unpack(writer.get_all(table, [backfill_key(number)])[0]) for number in numbers}

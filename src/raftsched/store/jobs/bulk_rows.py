@@ -1,10 +1,13 @@
-"""Keys of the table `bulk_actions`, which is used from level 2 on."""
+"""The keys of the table `bulk_actions`, which stores each bulk action's filter and progress.
+
+It is used from level 2 on.
+"""
 
 from raftsched.store import keys
 
-# Followed by the id u64 -> a serialized internal.v1.StoredBulkAction.
+# (ACTION, id u64) -> a serialized internal.v1.StoredBulkAction
 ACTION = b"a"
-# Followed by the id u64 -> empty, while the action runs.
+# (RUNNING, id u64) -> empty; present while the action is running
 RUNNING = b"r"
 
 
@@ -21,5 +24,5 @@ def id_of(key: bytes) -> int:
 
 
 def request(request_id: str) -> bytes:
-    """A key of the table `idempotency` -> the request's fingerprint, then the action's id u64."""
+    """Returns a key of the table `idempotency`. Its value is the request's fingerprint, then the action's id (u64)."""
     return keys.digest_key((b"bulk", b"", b"", request_id.encode()))

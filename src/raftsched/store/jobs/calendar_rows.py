@@ -8,14 +8,14 @@ from raftsched.v1 import calendar_pb2
 
 @dataclass(frozen=True, slots=True)
 class CalendarRecord:
-    """A calendar as it is stored, with its version: the index of the entry that put it."""
+    """A stored calendar. Its version is the index of the log entry that last wrote it."""
 
     version: int
     message: calendar_pb2.Calendar
 
 
 def unpack_calendar(value: bytes | None) -> tuple[int, bytes]:
-    """Version and message of a row; (0, b"") when there is none."""
+    """Returns the version and the serialized message of a calendar row, or (0, b"") for None."""
     if value is None:
         return 0, b""
     return rows.CALENDAR.unpack_from(value)[0], value[rows.CALENDAR.size :]

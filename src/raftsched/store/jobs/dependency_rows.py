@@ -1,8 +1,8 @@
-"""The rows of `edges` and `waits`: each job's dependents, and the progress of each instance of a graph.
+"""The rows of the tables `edges` and `waits`, which store job dependencies and their progress. keys.py has the keys.
 
-A job whose upstreams all run once has one instance, NO_INSTANCE. One with a recurring upstream has an instance for
-each scheduled time that an upstream ran for; outcomes of upstreams that run once are those of NO_INSTANCE, and count
-in every instance.
+An *instance* collects the outcomes of a dependent job's upstreams for one run. If all upstreams are one-offs, the job
+has a single instance, NO_INSTANCE. If an upstream recurs, the job has an instance for each scheduled time for which an
+upstream has run. The outcomes of one-off upstreams are then stored under NO_INSTANCE, and count in every instance.
 """
 
 import struct
@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from enum import IntEnum
 from itertools import starmap
 
-# edges: the value of an upstream's own row.
+# The values of the row `keys.edges_of(upstream)`: whether the upstream runs once or recurs.
 EDGES_ONCE = b"\x00"
 EDGES_RECURRING = b"\x01"
 
-# Wait: rule u8 (raftsched.v1.DependencyRule), recurring u8, upstreams that run once u16, recurring ones that will not
-#   run again u16, ids of these u64, ids of all upstreams u64.
+# Wait: rule u8 (raftsched.v1.DependencyRule), recurring u8, number of one-off upstreams u16, number of recurring
+#   upstreams that will not run again u16, the ids of the latter u64 each, the ids of all upstreams u64 each
 _WAIT = struct.Struct(">BBHH")
 WAIT_RECURRING = 1
 WAIT_HEAD = slice(0, _WAIT.size)
@@ -23,89 +23,95 @@ WAIT_HEAD = slice(0, _WAIT.size)
 #   opened_ms u64.
 _INSTANCE = struct.Struct(">BHHHBQQ")
 pack_instance = _INSTANCE.pack
-# Outcome: how it ended u8, execution u64 (0: it had none).
+# Outcome: a value of Ended u8, execution u64 (0: the upstream ended without one)
 _OUTCOME = struct.Struct(">BQ")
 pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
-# Kept: number of instances u32; the highest scheduled time that was dropped u64, and when that was u64; passed_ms u64.
+# Kept: count u32, dropped_until_ms u64, dropped_ms u64, passed_ms u64
 _KEPT = struct.Struct(">IQQQ")
-# Work: kind u8, job u64, instance u64, execution u64, outcome u8, opens_ms u64, the last downstream that was told u64.
-#   From level 2 on, a row may hold a batch: several of one kind, all about successes, and all or none
-#   of jobs that run once. From level 3 on, a single item may be followed by seen_ms u64.
+# Work: kind u8, job u64, instance u64, execution u64, ended u8, opens_ms u64, resume_after u64
+# From level 2 on, a row may hold a batch of items. They have one kind, all concern successes, and their jobs are either
+# all one-offs or all recurring. From level 3 on, a single item may be followed by seen_ms u64.
 _WORK = struct.Struct(">BQQQBQQ")
 _WORK_IN_PROGRESS = struct.Struct(_WORK.format + "Q")
 
 
 class Ended(IntEnum):
-    """How an upstream ended. NONE takes back that its rule cannot be met."""
+    """How an upstream ended. NONE retracts an earlier notification that the upstream's own rule cannot be met."""
 
     NONE = 0
     SUCCEEDED = 1
     FAILED = 2
     SKIPPED = 3
-    # Skipped without an execution or an instance, so a backfill may still bring one. From level 3 on.
+    # The upstream skipped the tick without an execution or an instance, so a backfill may still run it. From level 3
+    # on.
     EXCLUDED = 4
 
 
 class InstanceState(IntEnum):
-    """The state of one instance of a dependent job."""
+    """The state of an instance. It is OPEN while it waits for upstreams, and FIRED once the job has started for it."""
 
     OPEN = 0
     FIRED = 1
-    # The rule cannot be met by those that have not ended.
+    # The dependency rule can no longer be met, whatever the remaining upstreams do.
     UNMET = 2
     # The instance's occurrence waits in the job's overlap queue.
     QUEUED = 3
 
 
 class Place(IntEnum):
-    """An instance's standing under the bound on kept instances. Before level 3, every instance is RECENT."""
+    """Whether an instance counts towards the job's bound on kept instances, beyond which the oldest are dropped.
 
-    # Later than Kept.passed_ms, and counted.
+    Before level 3, every instance is RECENT.
+    """
+
+    # It counts, and its scheduled time is after Kept.passed_ms.
     RECENT = 0
-    # Not counted, since it is under way or a replay may need it. It has a row in a list while it is unstarted.
+    # It does not count, because it is in progress or a replay may need it. Until it starts, it is in
+    # `keys.instance_list`.
     ASIDE = 1
-    # Counted, though not later than Kept.passed_ms. It has a row in a list.
+    # It counts, although its scheduled time is not after Kept.passed_ms. It is in `keys.instance_list`.
     LATE = 2
 
 
 class WorkKind(IntEnum):
-    """The task of a row of the work list."""
+    """The kinds of items in the dependency work queue. The comments refer to the fields of `Work`."""
 
-    # Tell the downstream jobs of `job` how it ended.
+    # Notify the downstreams of `job` of how it ended.
     NOTIFY = 1
-    # See whether an instance of `job` can start.
+    # Check whether instances of `job` can start.
     EVALUATE = 2
-    # The execution that an instance of `job` started has ended well: forget the instance once all has been counted.
+    # The execution of an instance of `job` needs no replay: delete the instance once all upstreams are counted.
     CLOSE = 3
-    # The job is gone: remove its rows.
+    # `job` has been removed: delete its dependency rows.
     FORGET = 4
-    # All jobs of the workflow `job` are gone: remove the names of its steps.
+    # All jobs of the workflow `job` have been removed: delete the names of its steps.
     FORGET_WORKFLOW = 5
-    # Tell the downstream jobs of `job`, a recurring one, that it will not run again.
+    # Notify the downstreams of the recurring `job` that it will not run again.
     GONE = 6
-    # The occurrence of an instance of `job` has left the overlap queue: as `execution`, or as skipped.
+    # The occurrence of an instance of `job` has left the overlap queue: it became `execution`, or was skipped (0).
     LEFT_QUEUE = 7
-    # Go on with the walk over the jobs from `job` on, whose token is `execution`. From level 2 on.
+    # Continue the operation, such as a pause, on the workflow `job`. `execution` has its token. From level 2 on.
     WORKFLOW_OPERATION = 8
-    # Tell the downstream jobs of `job` that it may be left out of the ticks from `instance` to `opens_ms`. From level 3
+    # Notify the downstreams of `job` that it may be excluded from the ticks from `instance` to `opens_ms`. From level 3
     # on.
     EXCLUDED = 9
-    # Go on looking for workflows that were paused before level 3, below the id `told`.
+    # Continue the scan for workflows that were paused before level 3, below the id `resume_after`.
     EARLIER_PAUSES = 10
-    # Tell the downstream jobs of `job` that no replay may bring its `instance` any more. From level 3 on.
+    # Notify the downstreams of `job` that no replay can run its `instance` any more. From level 3 on.
     RELEASE = 11
 
 
 @dataclass(slots=True)
 class Wait:
-    """The header of a job that depends on others; `upstreams` is a column of ids, in the order of the request.
+    """A dependent job's rule and upstreams. `upstreams` is a packed column of ids, in the order of the request.
 
-    `gone` is a column of the recurring ones that were cancelled or deleted: they count as skipped in each instance.
+    `recurring` is True if any upstream recurs. `gone` is a column of the recurring upstreams that were cancelled or
+    deleted, which count as skipped in each instance.
     """
 
     rule: int
     recurring: bool
-    # How many of the upstreams run once.
+    # The number of upstreams that are one-offs.
     once: int
     upstreams: bytes
     gone: bytes = b""
@@ -126,23 +132,27 @@ class Wait:
 
 
 def upstreams_of(wait: bytes) -> tuple[bytes, ...]:
-    """The keys of the upstreams in a packed Wait."""
+    """Returns the keys of the upstreams in a packed Wait."""
     at = _WAIT.size + 8 * _WAIT.unpack_from(wait)[-1]
     return struct.unpack_from("8s" * ((len(wait) - at) // 8), wait, at)
 
 
 @dataclass(slots=True)
 class Instance:
-    """How many upstreams have ended in each way, and what followed. All zero where there is no row."""
+    """One instance: its state, how many upstreams have ended in each way, and the execution that it started.
+
+    An instance without a row has the default values.
+    """
 
     state: int = InstanceState.OPEN
     succeeded: int = 0
     failed: int = 0
     skipped: int = 0
-    # The instance was UNMET before it started: its execution counts only where the instance is still known.
+    # Whether the instance was UNMET before it started. Its execution then counts only in downstream instances that
+    # still exist.
     revived: bool = False
     execution: int = 0
-    # When the tick fired that began it, in this job or in one before.
+    # The time at which the tick that began this instance fired, in a direct or indirect upstream.
     opened_ms: int = 0
     place: int = Place.RECENT
 
@@ -156,11 +166,11 @@ class Instance:
 
     @property
     def opens_ms(self) -> int:
-        """The value that the job's own dependents get as Work.opens_ms."""
+        """The value of Work.opens_ms with which this job's own downstreams are notified."""
         return 0 if self.revived else self.opened_ms
 
     def count(self, outcome: int, change: int) -> None:
-        """Adds `change` to the number of upstreams that ended so."""
+        """Adds `change` to the number of upstreams with this outcome, a value of Ended."""
         if outcome == Ended.SUCCEEDED:
             self.succeeded += change
         elif outcome == Ended.FAILED:
@@ -182,7 +192,7 @@ class Instance:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How an upstream ended in one instance, by which execution."""
+    """How an upstream ended in one instance (a value of Ended), and with which execution (0: none)."""
 
     ended: int
     execution: int
@@ -197,12 +207,16 @@ class Outcome:
 
 @dataclass(slots=True)
 class Kept:
-    """How many instances of a recurring job count towards the bound, and up to where some have been dropped."""
+    """The bookkeeping that bounds a recurring dependent job's instances.
+
+    `count` is the number of instances that count towards the bound. `dropped_until_ms` is the latest scheduled time of
+    a dropped instance, and `dropped_ms` is when that was dropped.
+    """
 
     count: int = 0
     dropped_until_ms: int = 0
     dropped_ms: int = 0
-    # The search for an instance to drop has passed those up to this scheduled time, which had to stay.
+    # The scan for instances to drop has passed this scheduled time. The instances that remain up to it had to stay.
     passed_ms: int = 0
 
     @classmethod
@@ -215,20 +229,21 @@ class Kept:
 
 @dataclass(slots=True)
 class Work:
-    """One item of the work list."""
+    """One item of the dependency work queue. `kind` is a WorkKind, which says what the other fields mean."""
 
     kind: int
     job: int
     instance: int = 0
     execution: int = 0
     ended: int = Ended.NONE
-    # TELL: when the tick was fired, if it may begin an instance that is not known, else 0. A replay may not, nor the
-    # execution of an instance that had been given up: the instance may have come to its end and been forgotten, and
-    # must not run twice.
+    # For NOTIFY: the time at which the tick fired, if the notification may begin a new instance downstream, and 0
+    # otherwise. Neither a replay nor a revived instance may begin one: the downstream instance may have finished and
+    # been deleted, and must not run twice.
     opens_ms: int = 0
-    # TELL: the downstream job told last, 0 before the first. JUDGE: the instance seen to last.
+    # The progress of an item that takes several entries. For NOTIFY it is the last downstream notified, and for
+    # EVALUATE the last instance checked. It is 0 at the start.
     resume_after: int = 0
-    # The instance seen to last in the downstream job after `told`, if the news concerns many of its instances.
+    # If the item affects many instances of one downstream: the last instance handled in the job after `resume_after`.
     seen_ms: int = 0
 
     @classmethod
@@ -243,5 +258,5 @@ class Work:
         )
 
     def pack_in_progress(self) -> bytes:
-        """Like `pack`, for an item that has its own row and may have `seen_ms`."""
+        """Like `pack`, but includes `seen_ms` if it is set. The item must be alone in its row."""
         return self.pack() + self.seen_ms.to_bytes(8) if self.seen_ms else self.pack()

@@ -1,4 +1,7 @@
-"""The etag of a job: it changes with every change of the job's settings, and with nothing else."""
+"""Computes a job's etag, for conditional updates.
+
+It changes whenever the job's settings change, and at no other time.
+"""
 
 import hashlib
 
@@ -8,7 +11,7 @@ _BYTES = 8
 
 
 def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
-    """The job's etag. `every_ms` is the interval of its schedule, 0 for any other kind."""
+    """Returns the job's etag. `every_ms` is the job's interval, or 0 if it has no interval schedule."""
     hashed = hashlib.blake2b(digest_size=_BYTES)
     settings = job_row[rows.JOB_PAYLOAD_TO_SCHEDULE], job_row[rows.JOB_NAME_AND_LABELS]
     for part in (*settings, _time(job_row, every_ms), payload):
@@ -18,7 +21,7 @@ def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
 
 
 def _time(job_row: bytes, every_ms: int) -> bytes:
-    """The part of the scheduled time that is a setting: a one-off's time, or an interval's phase."""
+    """Returns the part of the scheduled time that is a setting: a one-off's time, or an interval's phase."""
     scheduled_for = job_row[rows.JOB_SCHEDULED_FOR]
     if every_ms:
         return keys.pack_id(keys.unpack_id(scheduled_for) % every_ms)

@@ -1,8 +1,8 @@
-"""The index from a name to the newest job that took it.
+"""The index from a job name to its current job: the newest job that took the name.
 
-Level 1 keys a name by its digest, in `names`. A batch of names then changes pages all over the table, and every commit
-writes them. Level 2 keys a name by its text, in `sorted_names`, so that similar names share pages. A name has a row in
-at most one of the tables, and moves when a job takes it anew.
+Level 1 keys a name by its hash, in the table `names`. A batch of names then dirties pages all over the table, which
+makes commits slow. From level 2 on, a name is keyed by its text, in `sorted_names`, so similar names share pages. A
+name has a row in at most one of the two tables, and moves to the second when a job takes it again.
 """
 
 from collections.abc import Sequence
@@ -14,30 +14,30 @@ from raftsched.store.writer import Writer
 # A namespace and a name in it.
 Name = tuple[str, str]
 
-# LMDB bounds the length of keys, so a digest stands for the text beyond these bytes.
+# LMDB limits the length of keys, so a longer name is truncated to this size and followed by its hash.
 _TEXT_BYTES = 96
 
 
 def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
-    """The key of the newest job that took the name, whatever its state."""
+    """Returns the key of the newest job that took the name, whatever its state, or None."""
     (key,) = _sorted_keys([(namespace, name)])
     tables = reader.tables
     return reader.get(tables.sorted_names, key) or reader.get(tables.names, keys.job_name(namespace, name))
 
 
 def has_any(writer: Writer, names: Sequence[Name]) -> bool:
-    """Whether one of the names has a holder."""
+    """Whether any of the names has a current job."""
     return bool(writer.get_many(writer.tables.sorted_names, _sorted_keys(names)) or _stored_digests(writer, names))
 
 
 class NameWriter:
-    """Gives names to jobs."""
+    """Writes the name index. state/earlier/ has a subclass for level 1."""
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
     def put_many(self, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
-        """The names are distinct."""
+        """Makes each job the current job of the corresponding name. The names must be distinct."""
         writer = self._writer
         if digests := _stored_digests(writer, names):
             writer.delete_many(writer.tables.names, digests)

@@ -1,4 +1,4 @@
-"""Reads the names by which people know a workflow's step: those of the workflow and of the step."""
+"""Looks up the workflow name and the step name of a job that is a step of a workflow."""
 
 from typing import NamedTuple
 
@@ -10,7 +10,7 @@ from raftsched.store.jobs.declarations import get_declaration, workflow_size
 
 
 class StepName(NamedTuple):
-    """`workflow_name` is empty for a workflow without a name."""
+    """A workflow's id and name, and the name of one of its steps. `workflow_name` is empty for an unnamed workflow."""
 
     workflow: int
     workflow_name: str
@@ -22,7 +22,10 @@ class StepName(NamedTuple):
 
 
 def step_name(reader: Reader, job: int) -> StepName | None:
-    """None for a job that is no step, or is gone. Commands may pass their writer."""
+    """Returns the job's names, or None if it is not a step or no longer exists.
+
+    `reader` may be a view or the writer.
+    """
     workflow_key = reader.get(reader.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
     if workflow_key is None:
         return None
@@ -35,7 +38,10 @@ def step_name(reader: Reader, job: int) -> StepName | None:
 
 
 def jobs_between_workflows(view: View, job: int) -> range:
-    """Ids of jobs that are no steps, from the end of the last workflow that begins up to `job` to the next workflow."""
+    """Returns a range of job ids that contains no workflow step.
+
+    It reaches from the end of the last workflow that starts at or before `job` to the start of the next workflow.
+    """
     cursor = view.cursor(view.tables.workflows)
     has_next = cursor.set_range(keys.pack_id(job + 1))
     end = keys.unpack_id(cursor.key()[: keys.ID_BYTES]) if has_next else keys.MAX_ID

@@ -1,1 +1,1 @@
-"""The rows of the table `meta`: progress, membership, rewinds and sweeps."""
+"""The keys and rows of the table `meta`: the applied index, the membership, clock rewinds, sweeps and similar state."""

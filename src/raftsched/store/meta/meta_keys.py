@@ -1,4 +1,7 @@
-"""The keys of the table `meta`, which holds single facts about the state and small indexes."""
+"""The keys of the table `meta`, which holds single values and small indexes.
+
+Each comment describes the value. "Prefix" means that the full key continues with the ids that the comment names.
+"""
 
 import struct
 
@@ -6,61 +9,63 @@ from raftsched.store.keys import pack_small_id
 
 _REFUSED = struct.Struct(">QIQ")
 
-# The format, u32, from which the level follows: see formats.py.
+# The format number (u32), which implies the level; see formats.py.
 META_FORMAT = b"format"
-# The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
+# The first release that supports the current level. An older node names it when it refuses to start. From level 2 on.
 META_LEVEL_RELEASE = b"level_release"
-# The id (u64) of the last job that was created at level 1; absent without such a job, and until the level rises.
+# The id (u64) of the last job created at level 1. It is written at the upgrade to level 2, if there is such a job.
 META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
 META_STATE = b"state"
-# The time (u64) of the last verification, or else of the rise to level 2.
+# The time (u64) of the last verification, or else of the upgrade to level 2.
 META_UNVERIFIED_SINCE = b"unverified_since"
-# When the newest leader started u64, from level 2 on.
+# The time (u64) at which the latest leader started. From level 2 on.
 META_LEADER_STARTED = b"leader_started"
 META_SHARD_OWNERS = b"shard_owners"
-# With a job's id: cancelled, with more executions than one command could look at; its unfinished executions are not
-# leased.
+# Prefix, then a job's id: the job was cancelled with more executions than one command could scan. Its remaining
+# unfinished executions are not leased.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
-# With a job's id: its unfinished executions stand in `unfinished` though its profile does not ask for it.
+# Prefix, then a job's id: its unfinished executions are listed in `unfinished`, although its profile does not need
+# that.
 META_TRACKED = b"tracked"
-# With a job's id: the ids of earlier holders of its name, whose runs count for its overlap policy.
-META_SUCCESSOR = b"heir"
-# With the id of a schedule and a job's: the job is paused or catches up, and may need ticks that are long over.
+# Prefix, then a job's id: the ids of its predecessors, the replaced jobs whose runs count for its overlap policy.
+META_SUCCESSOR = b"heir"  # released name
+# Prefix, then a schedule's id and a job's id: the job is paused or catching up, so old ticks must not be trimmed.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
-# The position of Reclaim's pass; absent between two passes.
+# The position of retention's current pass; absent between passes.
 META_RECLAIM = b"reclaim"
-# The same, for the rows that are removed aside while a pass is at the executions.
+# The position of retention's secondary pass over the other tables, which runs while the main pass scans executions.
 META_RECLAIM_ASIDE = b"reclaim_aside"
-# Up to which execution (u64) all have been looked at once that are past the age by which most jobs go.
+# The execution (u64) at which retention resumes its scan of executions that have reached the default age.
 META_RECLAIMED_UNTIL = b"reclaimed_until"
-# The least age, and whether there is a number of executions, that a profile asks for.
+# rows.RETENTION: the shortest retention age of any profile, and whether any profile limits the number of executions.
 META_RETENTION = b"retention"
-# The position of the search for jobs that wait for a tick which their schedule has lost.
+# The position of the scan for jobs that wait for a tick which was removed from their schedule's table.
 META_RESTAMPING = b"restamping"
-# With a schedule's id: its ticks later than this (u64) have changed.
+# Prefix, then a schedule's id: the time (u64) after which its ticks have changed.
 META_RESTAMP_AFTER = b"restamp_after"
-# With a schedule's id: how long before their ticks jobs that use it may be due (u64, milliseconds); absent: not at all.
+# Prefix, then a schedule's id: how many milliseconds (u64) before their ticks its jobs can be due; absent for 0.
 META_EARLY = b"early"
 META_MEMBERSHIP = b"membership"
-# How many executions have been removed u64.
+# The number of executions (u64) that have ever been removed.
 META_REMOVED = b"removed_executions"
-# The newest id given to a backfill u64.
+# The id (u64) of the newest backfill.
 META_BACKFILLS = b"backfills"
-# With a grant's name: internal.v1.PutGrant. From level 3 on.
+# Prefix, then a grant's name: a serialized internal.v1.PutGrant. From level 3 on.
 META_GRANT = b"grant/"
-# A value of raftsched.v1.AccessMode, u8; absent: open. From level 3 on.
+# A value of raftsched.v1.AccessMode (u8); absent means open. From level 3 on.
 META_ACCESS_MODE = b"access_mode"
-# With an open session's id: the only namespace whose executions it is leased. From level 3 on.
+# Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.
 META_SESSION_NAMESPACE = b"session_namespace"
-# Present once lanes tell namespaces apart: MOVING while older lanes may still hold executions, then empty.
+# Present once each namespace has separate lanes. It is MOVING while old lanes may still have executions, and then
+# empty.
 META_LANES_BY_NAMESPACE = b"lanes_by_namespace"
 MOVING = b"\x01"
 
 
 def meta_tick_table(schedule: int) -> bytes:
-    """-> meta_rows.TickTableRow"""
+    """Returns the key of a schedule's meta_rows.TickTableRow."""
     return b"tick_table" + pack_small_id(schedule)
 
 
@@ -73,34 +78,40 @@ def meta_early(schedule: int) -> bytes:
 
 
 def meta_stamping(schedule: int) -> bytes:
-    """The job (u64) from which on a schedule's starved jobs may find a tick; the row is there while some are left."""
+    """Returns the key of the position of the scan that gives new ticks to a schedule's jobs that are awaiting ticks.
+
+    The value is the job id (u64) at which the scan resumes. The row exists only while the scan is unfinished.
+    """
     return META_STAMPING + pack_small_id(schedule)
 
 
 def meta_cursor(prefix: bytes) -> bytes:
-    """The key of the last turn among the lanes that begin with this prefix; see limit_rows.py."""
+    """Returns the key of the round-robin cursor of a queue, priority or tenant queue. limit_rows.py has the values."""
     return b"turn" + prefix
 
 
 def meta_sole_lane(queue: int) -> bytes:
-    """The lane of all jobs that a queue ever had, without the queue; empty if there are several.
+    """Returns the key of the row that records whether all jobs that a queue ever had belong to one lane.
 
-    Before level 3 it ends with the tenant.
+    The value is that lane's key without the queue, or empty if there are several. Before level 3 it ends with the
+    tenant.
     """
     return b"share" + pack_small_id(queue)
 
 
 def meta_interned(kind: int) -> bytes:
-    """The newest id (u32) given to a HANDLER or CONCURRENCY_KEY."""
+    """Returns the key of the newest interned id (u32) of the kind HANDLER or CONCURRENCY_KEY."""
     return b"interned" + bytes((kind,))
 
 
 def meta_refused(time_ms: int, origin: int, request: int) -> bytes:
-    """A command that was refused then, by the node that asked and its number there; see state/memory/refusals.py."""
+    """Returns the key that records a rejected command, by time, node and request number; see
+    state/memory/refusals.py.
+    """
     return META_REFUSED + _REFUSED.pack(time_ms, origin, request)
 
 
 def refused_request(key: bytes) -> tuple[int, int]:
-    """(origin, request) of such a key."""
+    """Returns (origin, request) from a key of `meta_refused`."""
     _, origin, request = _REFUSED.unpack(key[len(META_REFUSED) :])
     return origin, request

@@ -1,17 +1,19 @@
-"""Rows of the meta table: the store's progress, the membership, the shards' owners and the rules of tick tables."""
+"""The values in the table `meta` for the applied state, the membership, the shards' owners and tick tables'
+versions.
+"""
 
 import struct
 from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
 
-# meta: of a tick table: final u8, version of the newest calendar u64, then the tz database's release, utf-8
+# TickTableRow: is_final u8, calendars_version u64, then the tz database's release, utf-8
 _TICK_TABLE = struct.Struct(">BQ")
 
-# meta
+# The value of META_STATE: the fields of StateRow, in order.
 _STATE = struct.Struct(">QQQ16sQ12Q")
 SHARD_OWNERS = struct.Struct(">32I")
-# membership: index of its entry u64, serialized internal.v1.Membership
+# The value of META_MEMBERSHIP: the index of its log entry u64, then a serialized internal.v1.Membership.
 _MEMBERSHIP = struct.Struct(">Q")
 
 
@@ -20,23 +22,29 @@ def pack_membership(index: int, content: bytes) -> bytes:
 
 
 def unpack_membership(value: bytes) -> tuple[int, bytes]:
-    """Raises StoreCorrupt when it is too short."""
+    """Returns the log index and the serialized membership. Raises StoreCorrupt if the value is too short."""
     if len(value) <= _MEMBERSHIP.size:
-        raise StoreCorrupt("the store's membership row is cut short")
+        raise StoreCorrupt("the store's membership row is truncated")
     return _MEMBERSHIP.unpack_from(value)[0], value[_MEMBERSHIP.size :]
 
 
 @dataclass(slots=True)
 class StateRow:
-    """The meta row that says how far the store is, written in the same transaction as the entries' changes."""
+    """The state machine's position, replicated clock, digest and counters.
+
+    The machine keeps one instance, and commands change it on the core thread. `digest` is a running hash of all writes.
+
+    Invariant: the stored row matches the other tables, because each commit writes it in the same transaction.
+    """
 
     applied_index: int = 0
     applied_term: int = 0
     now_ms: int = 0
     digest: bytes = bytes(16)
-    # No session ends, and no attempt times out, before this.
+    # No session expires and no attempt times out before this time. A new leader sets it, to give workers a grace
+    # period.
     session_floor_ms: int = 0
-    # The newest id given of each kind; for jobs, executions and sessions also how many there ever were.
+    # The newest id of each kind. For jobs, executions and sessions, it is also the number ever created.
     jobs: int = 0
     executions: int = 0
     sessions: int = 0
@@ -45,11 +53,11 @@ class StateRow:
     namespaces: int = 0
     queues: int = 0
     tenants: int = 0
-    # The present numbers of dead letters and leased executions.
+    # The current numbers of dead letters and of leased executions.
     dead_letters: int = 0
     leased: int = 0
     jobs_cancelled: int = 0
-    # Commands that could not be understood.
+    # The number of entries and commands that could not be decoded, or are unknown at the cluster's level.
     unintelligible: int = 0
 
     def pack(self) -> bytes:
@@ -75,7 +83,7 @@ class StateRow:
 
     @classmethod
     def unpack(cls, value: bytes) -> "StateRow":
-        """Raises StoreCorrupt when the length is wrong."""
+        """Raises StoreCorrupt if the length is wrong."""
         if len(value) != _STATE.size:
             raise StoreCorrupt("the store's state row has a wrong length")
         return cls(*_STATE.unpack(value))
@@ -83,13 +91,13 @@ class StateRow:
 
 @dataclass(frozen=True, slots=True)
 class TickTableRow:
-    """The versions that a schedule's tick table was evaluated with, decoded."""
+    """The versions with which a schedule's tick table was computed, decoded."""
 
-    # No tick comes after the table's last.
+    # Whether the schedule has no tick after the table's last.
     is_final: bool = False
-    # The version of the schedule's newest calendar; 0 when it has none.
+    # The highest version among the schedule's calendars, or 0 if it has none.
     calendars_version: int = 0
-    # Empty where no zone matters.
+    # The release of the tz database, or "" if the schedule does not depend on it.
     time_zone_database: str = ""
 
     @classmethod

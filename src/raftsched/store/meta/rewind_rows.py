@@ -1,13 +1,18 @@
-"""Rows of the table `meta` about rewinds of the replicated clock. They exist from level 2 on."""
+"""The rows in the table `meta` about rewinds, which exist from level 2 on.
+
+A *rewind* sets the replicated clock back after it has run ahead. A sweep then repairs the stored times, in bounded
+steps (state/commands/rewind/).
+"""
 
 import struct
 from dataclasses import astuple, dataclass
 
 from raftsched.store import keys
 
-# -> RewindRow
+# The key of the RewindRow.
 META_REWIND = b"rewind"
-# Followed by tick_ms u64 and job u64 -> empty. The job has had that tick while the clock was ahead.
+# (META_RAN_AHEAD, tick_ms u64, job u64) -> empty. The job ran that tick while the clock was ahead, and must not rerun
+# it.
 META_RAN_AHEAD = b"ran_ahead"
 
 _REWIND = struct.Struct(">10QB")
@@ -19,25 +24,29 @@ def ran_ahead(tick_ms: int, job_key: bytes) -> bytes:
 
 @dataclass(slots=True)
 class RewindRow:
-    """The latest rewind, and the progress of the sweep that follows it. All zero before the first."""
+    """The latest rewind, and the progress of its sweep. All fields are zero before the first rewind.
+
+    The clock was set back to `to_ms`, by `by_ms`. The apply context keeps one instance, which the rewind and the steps
+    of its sweep change on the core thread.
+    """
 
     # The number of rewinds so far.
     epoch: int = 0
     to_ms: int = 0
     by_ms: int = 0
-    # No row that the sweep has yet to reach was written at a later time.
+    # An upper bound on the clock at the time when any row that is not repaired yet was written.
     from_ms: int = 0
-    # The newest execution at the rewind.
+    # The id of the newest execution at the time of the rewind.
     last_execution: int = 0
-    # All ticks that ever ran ahead lie within these times.
+    # Bounds on the times of all ticks that ever ran ahead.
     ran_from_ms: int = 0
     ran_until_ms: int = 0
-    # The walk through one job's history, which may take several steps: the job, the next execution to look at, and the
-    # earliest tick found (0: the history reaches back before `to_ms`).
+    # The scan of one job's history, which may take several steps: the job, the next execution to read, and the earliest
+    # tick found (0 if the history reaches back before `to_ms`).
     scanned_job: int = 0
     scan_at: int = 0
     earliest_ms: int = 0
-    # The sweep's phase, counted from 1, and the key to go on at. 0: the sweep is over.
+    # The sweep's phase, counted from 1 (0: finished), and the key at which that phase resumes.
     phase: int = 0
     place: bytes = b""
 
@@ -53,9 +62,9 @@ class RewindRow:
         return _REWIND.pack(*astuple(self)[:-1]) + self.place
 
     def may_have_run(self, tick_ms: int) -> bool:
-        """False if no job has had this tick while the clock was ahead."""
+        """Whether some job may have run this tick while the clock was ahead. False is certain."""
         return self.ran_from_ms <= tick_ms <= self.ran_until_ms and self.epoch > 0
 
     def excess_ms(self, stamp_ms: int, now_ms: int) -> int:
-        """How far a time that was once "now" must move back. Only a time in the future is known to be wrong."""
+        """Returns how far a stored timestamp must move back. Only a timestamp in the future is known to be wrong."""
         return max(self.by_ms, stamp_ms - now_ms) if stamp_ms > now_ms else 0

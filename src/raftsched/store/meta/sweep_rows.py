@@ -1,34 +1,38 @@
-"""The rows in `meta` by which unused profiles, schedules and names are found and removed. From level 2 on."""
+"""The rows in `meta` of the mark-and-sweep collection that removes unused profiles, schedules and names.
+
+They exist from level 2 on. state/commands/sweep.py has the algorithm.
+"""
 
 import hashlib
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-# -> SweepRow, while a sweep is under way.
+# The key of the SweepRow, which exists while a sweep is in progress.
 META_SWEEP = b"sweep_position"
-# -> empty, while no interned row has lost a user since the last sweep began.
+# An empty row, which exists while no reference to an interned row has been dropped since the last sweep began.
 META_SWEPT = b"swept"
-# With (kind u8, id // IDS_PER_ROW u32) -> a bit for each id, set when the sweep under way has found it in use.
+# (META_MARKS, kind u8, id // IDS_PER_ROW u32) -> a bit for each id, set once the current sweep has found it in use
 META_MARKS = b"sweep_marks"
-# -> a Bloom filter of the keys in `interned` of removed namespaces, queues and handlers.
+# A Bloom filter of the `interned` keys of removed namespaces, queues and handlers. It lets a list's filter distinguish
+# a name that is no longer used from a mistyped one.
 META_RETIRED = b"retired_names"
 
-# The kinds of marks, beside the kinds of names in keys.py.
+# The kinds of marks for profiles and schedules. Names use their kinds from keys.py.
 PROFILE = 64
 SCHEDULE = 65
 IDS_PER_ROW = 512
 
 _MARKS = struct.Struct(">BI")
 _SWEEP = struct.Struct(">BH")
-# After 10,000 removed names, one unknown name in a hundred passes for a removed one.
+# With this size, the filter's false positive rate is 1 % after 10,000 removed names.
 _RETIRED_BYTES = 16_000
 _RETIRED_HASHES = struct.Struct(">3I")
 
 
 @dataclass(frozen=True, slots=True)
 class SweepRow:
-    """The phase of a sweep, and the first and last of the keys that the phase has yet to look at."""
+    """The phase of a sweep, and the first and the last key that the phase has yet to scan."""
 
     phase: int
     first: bytes
@@ -54,7 +58,7 @@ def unpack_marks_key(key: bytes) -> tuple[int, int]:
 
 
 def with_retired(retired: bytes | None, name_keys: Iterable[bytes]) -> bytes:
-    """The row META_RETIRED with more names."""
+    """Returns the Bloom filter `retired` (None: empty) with these names added."""
     bits = bytearray(retired or _RETIRED_BYTES)
     for name_key in name_keys:
         for byte, bit in _places(name_key):
@@ -63,7 +67,7 @@ def with_retired(retired: bytes | None, name_keys: Iterable[bytes]) -> bytes:
 
 
 def may_be_retired(retired: bytes | None, name_key: bytes) -> bool:
-    """True for every name that was added to the row, and for few others."""
+    """Whether the Bloom filter may contain the name. It is True for every added name, and for few others."""
     return retired is not None and all(retired[byte] >> bit & 1 for byte, bit in _places(name_key))
 
 

@@ -1,1 +1,1 @@
-"""The rows of ready executions, paused queues, limits and workers' handlers."""
+"""The layouts of the ready queue, and of queues' pauses, history and limits, and of workers' handlers."""

@@ -1,18 +1,22 @@
-"""Rows that say which handlers a worker has. From level 2 on."""
+"""The layout of the table `session_handlers`, which records the handlers that each worker has. From level 2 on."""
 
 import struct
 from dataclasses import dataclass
 
 from raftsched.model.handler_sets import HandlerSet
 
-# session_handlers: session u64 -> until_ms u64, then names, utf-8, between zero bytes. Only open sessions have a row,
-# and one without a row takes any handler.
+# session_handlers: session u64 -> until_ms u64, then the handlers' names, utf-8, separated by zero bytes
+# Only open sessions have a row. A session without a row accepts any handler.
 _HEAD = struct.Struct(">Q")
 
 
 @dataclass(frozen=True, slots=True)
 class HandlersRow:
-    """The handlers that a worker has named or, until `until_ms` if that is not 0, all but the ones it has refused."""
+    """The handlers of one session.
+
+    If `until_ms` is 0, they are those that the worker has named. Otherwise the worker has named none, and until that
+    time it gets all handlers except those that it has reported as missing.
+    """
 
     handlers: HandlerSet
     until_ms: int = 0

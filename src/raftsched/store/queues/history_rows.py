@@ -1,7 +1,7 @@
-"""The table `queue_history`: the figures of each queue, in steps of ten minutes. Kept from level 3 on.
+"""The layout of the table `queue_history`, which has each queue's statistics in steps of ten minutes. From level 3 on.
 
-(start of the step u64, digest of the queue's name) -> Figures, u64 each
-(start of the step u64, a zero byte, batch u64) -> nothing: this RecordTimings has been applied
+(start of the step u64, hash of the queue's name) -> Figures, u64 each
+(start of the step u64, a zero byte, batch u64) -> empty: this RecordTimings command has been applied
 """
 
 import struct
@@ -12,7 +12,7 @@ from raftsched.store import keys
 
 STEP_MS = 600_000
 KEPT_MS = DAY_MS
-# Enough for 10,000 queues that are busy all day. With more, the oldest steps go early.
+# Enough for 10,000 queues that are busy all day. With more rows, the oldest steps are removed early.
 MAX_ROWS = 1_500_000
 
 _DIGEST_BYTES = 16
@@ -21,7 +21,7 @@ FIGURES_BYTES = _FIGURES.size
 
 
 class Figures(NamedTuple):
-    """One queue in one step. `waits` and `durations` count the measurements behind the sums."""
+    """One queue's statistics for one step. `waits` and `durations` count the measurements in the corresponding sums."""
 
     succeeded: int = 0
     failed: int = 0
@@ -53,12 +53,12 @@ class Figures(NamedTuple):
 
 
 def step_of(time_ms: int) -> int:
-    """The start of the step that holds a time."""
+    """Returns the start of the step that contains this time."""
     return time_ms - time_ms % STEP_MS
 
 
 def kept_steps(now_ms: int) -> range:
-    """The starts of the steps that overlap the last 24 hours."""
+    """Returns the starts of the steps that overlap the last 24 hours."""
     return range(max(0, step_of(now_ms) - KEPT_MS), now_ms + 1, STEP_MS)
 
 

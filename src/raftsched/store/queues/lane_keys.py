@@ -1,4 +1,8 @@
-"""The keys of the ready queue. Each begins with a lane, whose prefixes are the groups that take turns."""
+"""The keys of the ready queue. Each begins with a *lane*, which identifies one FIFO subqueue.
+
+A lane's prefixes identify the groups among which the scheduler does round-robin: the queue, the priority within it, and
+the *tenant queue* within that. state/scheduler/ explains the algorithm.
+"""
 
 import struct
 
@@ -7,38 +11,43 @@ from raftsched.store.keys import CONCURRENCY_KEY, ID_BYTES, NAMESPACE, unpack_sm
 _LANE = struct.Struct(">IBIIII")
 _LIMITED = struct.Struct(">9xIII")
 
-# ready: (lane, first execution u64) -> ready_rows. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
-# concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
-# keys and the rest are interned; 0: no concurrency key. Where lanes tell namespaces apart, a lane without a concurrency
-# key has its namespace in place of the limit. A concurrency key belongs to one namespace anyway.
+# ready: (lane, first execution u64) -> see ready_rows.py
+# A lane is (queue u32, 255 - priority u8, tenant u32, handler u32, concurrency key u32, concurrency limit u32), so the
+# same limits apply to all of its executions. Names appear as interned ids, and concurrency key 0 means none.
+# Once lanes are split by namespace, a lane without a concurrency key has its namespace in place of the limit. A
+# concurrency key already belongs to one namespace.
 QUEUE_BYTES = 4
-# Queue and priority.
+# The length of the prefix that consists of queue and priority.
 PRIORITY_PREFIX_BYTES = 5
 LANE_PRIORITY = 4
-# Queue, priority and tenant.
+# The length of the prefix that consists of queue, priority and tenant.
 TENANT_QUEUE_BYTES = 9
 LANE_BYTES = 21
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
 NO_CONCURRENCY_KEY = bytes(4)
 RANGE_FIRST = slice(-ID_BYTES, None)
-# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_cursor.
+# suspects: (suspicion u8, lane, first execution u64) -> as in `ready`
+# worker_group_cursors: (prefix of a lane, digest of the group's handlers) -> a cursor, see limit_rows.py
 SUSPECT_SUSPICION = 0
 
 
 def lane(
     queue: int, priority: int, tenant: int, handler: int = 0, concurrency_key: int = 0, concurrency_limit: int = 0
 ) -> bytes:
-    """Prefix of the ready ranges that share all of these."""
+    """Returns the key of a lane, which is the prefix of its rows."""
     return _LANE.pack(queue, 255 - priority, tenant, handler, concurrency_key, concurrency_limit)
 
 
 def without_namespace(key: bytes) -> bytes:
-    """The lane as it was before lanes told namespaces apart."""
+    """Returns the key that this lane had before lanes were split by namespace."""
     return key if any(key[LANE_CONCURRENCY_KEY]) else key[: LANE_CONCURRENCY_KEY.start].ljust(LANE_BYTES, b"\0")
 
 
 def namespace_name(key: bytes) -> tuple[int, int]:
-    """The kind and number of the interned name that begins with a lane's namespace; the number 0 if it tells none."""
+    """Returns the (kind, id) of an interned name from which the lane's namespace can be read.
+
+    That is the lane's concurrency key, or else its namespace. The id is 0 if the lane has neither.
+    """
     _, concurrency_key, namespace = _LIMITED.unpack_from(key)
     return (CONCURRENCY_KEY, concurrency_key) if concurrency_key else (NAMESPACE, namespace)
 
@@ -47,5 +56,5 @@ def lane_queue(key: bytes) -> int:
     return unpack_small_id(key[:QUEUE_BYTES])
 
 
-# The handler, concurrency key and concurrency limit of a lane.
+# Returns (handler, concurrency key, concurrency limit) from a lane's key.
 lane_limited = _LIMITED.unpack_from

@@ -1,28 +1,31 @@
-"""Rows of limits, and of the turns that priorities and tenants take in a queue."""
+"""The layouts of concurrency and rate limits, and of the scheduler's round-robin cursors."""
 
 import struct
 from dataclasses import dataclass
 
-# limits: concurrency u32 | rate u64 (executions in 1,000 s) | burst u32 | weight u32
-#   | content u64 (of the bucket at_ms, in millionths of an execution) | at_ms u64 | interned id of the name u32
+# limits: keys.limit -> concurrency u32 | rate u64 (executions per 1,000 s) | burst u32 | weight u32
+#   | content u64 (of the token bucket at at_ms, in millionths of an execution) | at_ms u64 | interned id u32
 LIMIT = struct.Struct(">IQIIQQI")
 
-# meta: turns, see meta_keys.meta_cursor
-#   of a queue: executions leased since one of a lower priority was u8, the last byte of the priority served then u8
-#   of a priority: tenant served last u32, executions of its turn that it has had u32 (0: its turn is over)
-#   of a tenant at a priority: the rest of the lane served last, 12 bytes; absent while it has one lane only
+# meta: meta_keys.meta_cursor(prefix) -> a cursor, whose layout depends on the prefix:
+#   queue: executions leased since a lower priority was served u8, that priority's byte in the lane key u8
+#   priority: the tenant served last u32, how much of its quantum it has had u32 (0: all of it)
+#   tenant queue: the last 12 bytes of the lane served last; not written while the tenant has only one lane
 QUEUE_CURSOR = struct.Struct(">BB")
 TENANT_CURSOR = struct.Struct(">4sI")
 
 
 def burst_of(rate: int, burst: int) -> int:
-    """The burst to store. The default is one second of the rate, but at least 1."""
+    """Returns the burst to store. The default is one second's worth of the rate, and at least 1."""
     return (burst or max(1, rate // 1000)) if rate else 0
 
 
 @dataclass(frozen=True, slots=True)
 class LimitRow:
-    """A limit, decoded. 0 for concurrency, rate and burst: none."""
+    """A limit, decoded. A `concurrency` or `rate` of 0 means unlimited.
+
+    `content` is the token bucket's level at `at_ms`.
+    """
 
     concurrency: int
     rate: int

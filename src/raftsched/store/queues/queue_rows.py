@@ -1,4 +1,4 @@
-"""The rows of paused queues."""
+"""The layout of the table `queue_pauses`, which has a row for each paused queue."""
 
 import struct
 from dataclasses import dataclass

@@ -1,12 +1,15 @@
-"""The layout of the ready queue. A range holds executions with consecutive ids.
+"""The layout of the ready queue, which stores *ranges* of PENDING executions with consecutive ids.
+
+An ordinary range belongs to one lane (lane_keys.py):
 
     ready: (lane, first execution u64) -> count u32, and from level 2 on ready_ms u64
 
-From level 2 on, a mixed range holds executions of one Fire, queue and priority, whatever their lanes:
+From level 2 on, a *mixed range* has executions of one Fire command, queue and priority, from any lanes. It has two
+rows:
 
     mixed_runs: (queue u32, 255 - priority u8, first execution u64) -> ready_ms u64, then a bit for each execution that
         is still ready, the first in the lowest bit
-    mixed_runs: (that key, LANES) -> count u32, so many lanes, then a bit for each execution whose lane is listed
+    mixed_runs: (that key, LANES) -> count u32, that many lanes, then a bit for each execution whose lane is listed
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,7 +26,7 @@ LANES = b"\x01"
 
 
 class MixedRange(NamedTuple):
-    """`ready` has the id and lane of each execution that is left, in order of id."""
+    """A decoded mixed range. `ready` has the id and the lane of each execution that is still ready, in order of id."""
 
     priority: bytes
     ready_ms: int
@@ -43,7 +46,7 @@ def pack_lanes(lanes: Sequence[bytes], bits: int) -> bytes:
 
 
 def unpack_lanes(value: bytes, bits: int) -> list[bytes]:
-    """The lanes of the executions with these bits, which must be listed."""
+    """Returns the lanes of the executions in the bitmap `bits`. The row `value` must list all of them."""
     end = keys.SMALL_ID_BYTES + lane_keys.LANE_BYTES * int.from_bytes(value[: keys.SMALL_ID_BYTES])
     wanted = compress(_flags(bits), _flags(int.from_bytes(value[end:])))
     return [
@@ -53,7 +56,7 @@ def unpack_lanes(value: bytes, bits: int) -> list[bytes]:
 
 
 def mixed_ranges(cursor: "lmdb.Cursor[bytes]", start: bytes = b"") -> Iterator[MixedRange]:
-    """The mixed ranges from a queue or priority on, in order of key."""
+    """Yields the mixed ranges in key order, starting at the prefix `start` of a queue or priority."""
     found = cursor.iternext() if cursor.set_range(start) else iter(())
     for (key, value), (_, lanes) in zip(found, found, strict=True):
         ready_ms, bits = unpack_mixed(value)
@@ -68,5 +71,5 @@ def _pack_bits(bits: int) -> bytes:
 
 
 def _flags(bits: int) -> bytes:
-    """A byte for each bit, the lowest first. A cleared bit gives 0."""
+    """Expands a bitmap to one byte for each bit, lowest first. A byte is 0 exactly if its bit is clear."""
     return f"{bits:b}".encode().replace(b"0", b"\0")[::-1]

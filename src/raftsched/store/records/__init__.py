@@ -1,1 +1,1 @@
-"""The rows of alerts, the audit trail, the census, the change feed and traces."""
+"""The layouts of alerts, the audit trail, the stored counts for metrics, the change feed and trace contexts."""

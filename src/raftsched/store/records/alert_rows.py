@@ -1,4 +1,7 @@
-"""The layout of the table `alerts`. A key's first byte says what its row holds; messages are those of raftsched.v1."""
+"""The keys and rows of the table `alerts`.
+
+The first byte of a key selects one of the kinds of rows below. The messages are those of raftsched.v1.
+"""
 
 import struct
 from collections.abc import Iterator
@@ -9,7 +12,8 @@ from raftsched.store import keys
 from raftsched.store.executions.table import Reads
 from raftsched.v1.alert_pb2 import Alert, AlertChannel
 
-# The number of alerts ever raised, and the index of the last report or change of a rule, u64 each.
+# Two single rows, u64 each: the number of alerts ever raised, and the log index of the last report or change of a rule.
+# A report that was computed before that index is ignored.
 RAISED = b"n"
 DECIDED = b"i"
 # (namespace, a zero byte, name) -> AlertRule
@@ -20,7 +24,7 @@ WINDOWS = b"w"
 CHANNELS = b"c"
 # (the name of a channel) -> ChannelHealth. From level 3 on.
 HEALTH = b"h"
-# (place u64) -> Alert. The place is the id, with the top bit set unless the alert is a cluster alarm.
+# (id u64) -> Alert. The id's top bit is set unless the alert is a cluster alarm, so that alarms sort first.
 OPEN = b"o"
 # (number u64, in order of resolution) -> Alert
 RESOLVED = b"x"
@@ -29,9 +33,9 @@ DELIVERIES = b"d"
 # (the key of a pending delivery) -> WAITING
 DELIVERY_QUEUE = b"p"
 
-# The start of a rule's window, the alerts raised in it, and the last time that a window filled up.
+# A rule's rate limit: the start of its window, the alerts raised in it, and the last time that a window was full.
 WINDOW = struct.Struct(">QIQ")
-# A digest of the alert's subject, and the times of the last and the next attempt; both are 0 before the first.
+# WAITING has a hash of the alert's subject, and the times of the last and next delivery attempts (0 before the first).
 SUBJECT_BYTES = 8
 WAITING = struct.Struct(f">{SUBJECT_BYTES}sQQ")
 
@@ -74,19 +78,19 @@ def message_id(name: str, content: bytes) -> str:
 
 
 def number_of(key: bytes) -> int:
-    """The number that ends the key of an alert or a delivery."""
+    """Returns the number at the end of an alert's or a delivery's key."""
     return keys.unpack_id(key[-keys.ID_BYTES :])
 
 
 def scan(reads: Reads, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-    """The rows with a prefix in order of key, from after `prefix + after`."""
+    """Yields the rows with this prefix in key order, starting after the key `prefix + after`."""
     cursor = reads.cursor(reads.tables.alerts)
     if cursor.set_range((prefix + after + b"\0")[: keys.MAX_KEY_BYTES]):
         yield from takewhile(lambda row: row[0].startswith(prefix), cursor.iternext())
 
 
 def scan_back(reads: Reads, prefix: bytes, before: int = keys.MAX_ID) -> Iterator[tuple[bytes, bytes]]:
-    """The numbered rows with a prefix, from the last one below `before` down."""
+    """Yields the numbered rows with this prefix in descending order, starting below the number `before`."""
     cursor = reads.cursor(reads.tables.alerts)
     if cursor.prev() if cursor.set_range(prefix + keys.pack_id(before)) else cursor.last():
         yield from takewhile(lambda row: row[0].startswith(prefix), cursor.iterprev())

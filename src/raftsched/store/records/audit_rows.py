@@ -1,10 +1,13 @@
-"""Keys and rows of the audit trail. They exist from level 2 on.
+"""The keys and rows of the audit trail, which exists from level 2 on.
 
-`audit` and `audit_creates`: record id u64 -> Head, then a serialized raftsched.v1.AuditRecord. The second table holds
-the creates of one-offs, so that a flood of them pushes no other record out.
+    audit, audit_creates: record id u64 -> Head, then a serialized raftsched.v1.AuditRecord
+    audit_links: (subject, record id) -> empty
+    audit_links: (b"r", record id, first subject of the section) -> the section's subjects, concatenated
 
-`audit_links`: subject, record id -> empty. A subject is a job, a namespace or a proposal. For removal, the subjects of
-each record stand there again in sections: b"r", record id, the section's first subject -> subjects, joined.
+`audit_creates` has the creates of one-offs, so that a flood of them cannot push other records out.
+
+`audit_links` indexes the records by *subject*: a job, a job name, a namespace or a proposal. Its second kind of row
+lists each record's subjects, in sections, so that the links can be found when the record is removed.
 """
 
 import struct
@@ -13,7 +16,7 @@ from typing import NamedTuple
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
 
-# Followed by a digest of node and address -> a serialized AnnounceMember.
+# A key prefix in `meta`: (META_ANNOUNCED, hash of node and address) -> a serialized AnnounceMember
 META_ANNOUNCED = b"announced_member"
 SUBJECT_BYTES = 1 + keys.ID_BYTES
 NAMESPACE_SUBJECTS = b"n"
@@ -22,7 +25,10 @@ _HEAD = struct.Struct(">IQQI")
 
 
 class Head(NamedTuple):
-    """Both (epoch, time_ms) and `jobs` ascend with the record's id, so neither needs an index."""
+    """The fixed start of a record's row.
+
+    Both (epoch, time_ms) and `jobs` ascend with the id, so neither needs an index.
+    """
 
     # The number of rewinds of the replicated clock so far.
     epoch: int
@@ -52,22 +58,25 @@ def job_subject(job: int) -> bytes:
 
 
 def namespace_subject(namespace: str) -> bytes:
-    """For a record about several namespaces, from level 3 on. Other records name their namespace."""
+    """Returns a namespace's subject. From level 3 on, it links the records that concern several namespaces."""
     return NAMESPACE_SUBJECTS + keys.digest_key([namespace.encode()])[: keys.ID_BYTES]
 
 
 def name_subject(namespace: str, name: str) -> bytes:
-    """From level 3 on, for the records in which a job takes or gives up the name."""
+    """Returns a job name's subject. From level 3 on, it links the records in which a job takes or loses the name."""
     return b"h" + keys.job_name(namespace, name)[: keys.ID_BYTES]
 
 
 def proposal_subject(request: int) -> bytes:
-    """Each node numbers its proposals from a random start, so the number alone names one."""
+    """Returns a proposal's subject.
+
+    Each node numbers its requests from a random start, so the number alone is unique.
+    """
     return b"p" + keys.pack_id(request)
 
 
 def sections_of(record_key: bytes) -> bytes:
-    """The prefix of a record's sections of subjects."""
+    """Returns the prefix of the rows that list a record's subjects."""
     return b"r" + record_key
 
 

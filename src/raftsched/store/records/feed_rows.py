@@ -1,10 +1,11 @@
-"""The layout of the change feed: a row for each entry that changed something, made of sections.
+"""The layout of the change feed, which has one row for each log entry that produced events.
 
     feed: index u64 -> time_ms u64, then the sections
     meta: META_FEED -> FeedHead
 
-Sections hold names rather than interned ids, so they stay readable when their jobs are gone. From level 3 on, a
-mixed section holds executions of many sources. Readers get a plain section for each of its sources.
+A *section* has the events of one type and one *source*: a namespace, queue and handler. Sections store names instead of
+interned ids, so they stay readable after their jobs are removed. From level 3 on, a *mixed section* has executions of
+many sources, and readers get it as one plain section for each source.
 """
 
 import json
@@ -22,16 +23,17 @@ from raftsched.store.executions.groups import picked, places_by
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")
 _TIME = struct.Struct(">Q")
-# Type, skip reason, and the lengths of the namespace, queue, handler, jobs, ranges and alert that follow.
+# A section's header: event type, skip reason, and the lengths of the namespace, queue, handler, jobs, ranges and alert.
 _SECTION = struct.Struct(">BBHHHIII")
-# In the place of the type. The real type follows, then the lengths of the names, sources, jobs and executions.
+# This value in place of the type starts a mixed section. The real type follows, and then the lengths of the sources'
+# names, the source numbers, the jobs and the executions.
 _MIXED = 255
 _MIXED_SECTION = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
 
 
 class FeedHead(NamedTuple):
-    """The feed has every change after the index `kept_after`, in `size_bytes`."""
+    """The feed has every change after the log index `kept_after`, and its size is `size_bytes`."""
 
     kept_after: int
     size_bytes: int
@@ -54,20 +56,23 @@ class Source(NamedTuple):
 
 
 class Section(NamedTuple):
-    """One change of many jobs or executions. `type` is a raftsched.v1.EventType."""
+    """Events of one type and source, for many jobs or executions. `type` is a raftsched.v1.EventType."""
 
     type: int
     source: Source
-    # A column of ids; for executions, the job of each.
+    # A packed column of job ids. In a section of executions, it has the job of each execution.
     jobs: bytes
-    # A column of pairs: an execution's id, and the number of consecutive ones from there.
+    # The executions, as a packed column of (first id, count) pairs.
     ranges: bytes = b""
     skip_reason: int = 0
     # A serialized raftsched.v1.Alert.
     alert: bytes = b""
 
     def pieces(self) -> Iterator[tuple[int, bytes]]:
-        """The first execution of each range, with its jobs. A section of jobs is one piece, with the execution 0."""
+        """Yields (first execution, packed job ids) for each range.
+
+        A section of jobs yields one pair, with execution 0.
+        """
         if not self.ranges:
             yield 0, self.jobs
         start = 0
@@ -78,12 +83,12 @@ class Section(NamedTuple):
 
 
 class MixedSection(NamedTuple):
-    """One change of executions of several sources. `numbers` has the place of each execution's source."""
+    """Events of one type for executions of several sources. `numbers` has each execution's index into `sources`."""
 
     type: int
     sources: Sequence[Source]
     numbers: Sequence[int]
-    # Columns of ids.
+    # Packed columns, with the job id and the id of each execution.
     jobs: bytes
     executions: bytes
 
@@ -102,7 +107,7 @@ def _as_json(source: Source) -> bytes:
 
 def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:
     numbers, jobs, executions = [id_columns.unpack_ids(_widened(column)) for column in columns]
-    # A column of zeros alone would be empty, but a mixed section has at least two sources.
+    # A column of only zeros would be packed as empty. That cannot happen, since there are at least two sources.
     for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
         its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges(picked(executions, places)))))
         yield Section(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_ranges)
@@ -143,7 +148,11 @@ def sections_of(row: bytes) -> Iterator[Section]:
 
 
 def _narrowed(column: bytes) -> bytes:
-    """A column without the leading zeros that its numbers share: their width, their first bytes, second bytes, …"""
+    """Compresses a column by dropping the leading zero bytes that all of its numbers share.
+
+    The result is the remaining width, then the first byte of every number, then the second byte of every number, and so
+    on.
+    """
     if len(column) == keys.ID_BYTES:
         digits = column.lstrip(b"\0")
         return bytes((len(digits),)) + digits
@@ -163,7 +172,10 @@ def _widened(narrowed: bytes) -> bytes:
 
 
 def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
-    """Cuts a column of job ids into (first id, count). Neighbours fire together, so they are compared in one go."""
+    """Splits a column of job ids into runs of (first id, count), which need not be maximal.
+
+    Adjacent jobs usually fire together, so a whole run is checked with one comparison.
+    """
     at = 0
     while at < len(column):
         first, expected = _adjacent_ids_from(column[at : at + keys.ID_BYTES])
@@ -177,7 +189,10 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
 
 @lru_cache(maxsize=4_096)
 def _adjacent_ids_from(job_key: bytes) -> tuple[int, bytes]:
-    """A job's id, and the column from there to its last neighbour. Firing, leasing and ending ask for the same."""
+    """Returns a job's id, and the column of ids from it to the last adjacent job.
+
+    Fire, Lease and Ack reuse the result.
+    """
     low = job_key[-1]
     count = keys.ADJACENT_IDS - low % keys.ADJACENT_IDS
     column = bytearray(job_key * count)

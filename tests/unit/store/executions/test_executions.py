@@ -33,7 +33,7 @@ class Kept:
         self.rows |= row_of
 
     def put_segment(self, first: int, count: int, rng: random.Random) -> None:
-        """As firing does."""
+        """Writes a segment, as firing does."""
         jobs = rng.randbytes(8 * count)
         alike = rng.randbytes(24)
         heads = [alike if rng.random() < 0.9 else rng.randbytes(24) for _ in range(count)]
@@ -45,7 +45,7 @@ class Kept:
         }
 
     def change(self, runs: list[tuple[int, int]], rng: random.Random) -> None:
-        """As leasing and settling do: another state and times for what there is."""
+        """Gives existing executions another state and other times, as leasing and acknowledging do."""
         state = rng.choice(STATES)
         changed = []
         for one in self.executions.find(runs):
@@ -65,9 +65,9 @@ class Kept:
 
     def check(self, rng: random.Random) -> None:
         wanted = sorted((keys.pack_id(number), row) for number, row in self.rows.items())
-        assert list(self.executions.walk()) == wanted
+        assert list(self.executions.scan()) == wanted
         start = keys.pack_id(rng.randint(0, LAST))
-        assert list(self.executions.walk(start)) == [item for item in wanted if item[0] >= start]
+        assert list(self.executions.scan(start)) == [item for item in wanted if item[0] >= start]
         asked = [keys.pack_id(rng.randint(0, LAST)) for _ in range(20)]
         there = dict(wanted)
         assert self.executions.get_many(asked) == [(number, there[number]) for number in asked if number in there]
@@ -107,7 +107,7 @@ def test_what_is_read_is_what_was_written_last(seed: int) -> None:
 
 
 def stored(kept: Kept) -> tuple[int, int]:
-    """(rows, chunks)."""
+    """Returns the numbers of stored rows and of stored chunks."""
     tables = kept.store.tables
     counts = [kept.store.write.stat(table)["entries"] for table in (tables.executions, tables.execution_columns)]
     return counts[0], counts[1]
@@ -130,7 +130,7 @@ def test_a_short_run_is_stored_as_rows(tmp_path: Path) -> None:
     assert stored(kept) == (FEWEST_IN_COLUMNS - 1, 0)
     kept.put_segment(columns.CHUNK, columns.CHUNK, rng)
     assert stored(kept) == (FEWEST_IN_COLUMNS - 1, 1)
-    # What is left of a segment may be too little to stay one.
+    # The remainder of a segment may be too short to stay in columns.
     kept.remove([*range(columns.CHUNK + 3, 2 * columns.CHUNK)])
     assert stored(kept) == (FEWEST_IN_COLUMNS + 2, 0)
     kept.check(rng)
@@ -152,7 +152,7 @@ def test_readers_see_what_is_committed(tmp_path: Path) -> None:
     kept.store.commit()
     kept.put_segment(1, 100, rng)
     with kept.store.read() as view:
-        assert len(list(ExecutionReader(view).walk())) == 100
+        assert len(list(ExecutionReader(view).scan())) == 100
         assert ExecutionReader(view).get(keys.pack_id(1)) != kept.rows[1]
 
 
@@ -160,6 +160,6 @@ def test_readers_see_what_is_committed(tmp_path: Path) -> None:
 def test_a_corrupt_chunk_raises(cut: int) -> None:
     value = columns.pack([columns.segment(0, bytes(8 * 20), [bytes(24)] * 20, STATES[0])])
     assert len(value) > 100
-    for damaged in (value[:-cut], value + bytes(cut)):
+    for corrupt in (value[:-cut], value + bytes(cut)):
         with pytest.raises(StoreCorrupt, match="not what it says"):
-            columns.unpack(0, damaged)
+            columns.unpack(0, corrupt)

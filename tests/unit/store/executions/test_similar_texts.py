@@ -1,4 +1,4 @@
-"""Columns of similar texts give each text back."""
+"""Each text of a column of similar texts can be read back."""
 
 import pytest
 from hypothesis import given
@@ -21,7 +21,7 @@ def test_any_texts_are_read_back_from_any_part(texts: list[str]) -> None:
 
 def test_an_error_that_repeats_an_id_in_its_cause_takes_only_the_ids() -> None:
     frames = "  File 'app.py', line 1\n" * 20
-    texts = [f"no answer for /{job}/\n{frames}caused by: /{job}/ timed out\n{frames}" for job in range(100, 1_000)]
+    texts = [f"no response for /{job}/\n{frames}caused by: /{job}/ timed out\n{frames}" for job in range(100, 1_000)]
     assert len(pack(texts)) < len(texts[0]) + 8 * len(texts)
 
 

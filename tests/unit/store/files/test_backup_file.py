@@ -66,7 +66,7 @@ def test_a_flipped_bit_anywhere_is_refused(backup: Path) -> None:
 @pytest.mark.parametrize("left", [0, 5, 19, 60, 400, CHUNK_BYTES, -CHECKSUM_BYTES, -CHECKSUM_BYTES - 1, -1])
 def test_a_file_that_is_cut_short_is_refused_with_the_reason(backup: Path, left: int) -> None:
     backup.write_bytes(backup.read_bytes()[:left])
-    with pytest.raises(StoreCorrupt, match=r"cut short|not a raftsched backup|cannot be read"):
+    with pytest.raises(StoreCorrupt, match=r"truncated|not a raftsched backup|cannot be read"):
         read_backup(backup)
 
 

@@ -1,4 +1,4 @@
-"""Free pages go back to the disk without harm to any reader, and a page that was lost does not prevent copies."""
+"""Free pages are returned to the file system without harm to any reader, and a leaked page does not prevent copies."""
 
 import random
 from collections.abc import Iterator
@@ -80,7 +80,7 @@ def test_the_commit_that_a_power_loss_may_return_to_keeps_its_pages(store: Store
 def test_a_reader_keeps_its_pages(store: Store) -> None:
     before = content(store)
     with store.read() as view:
-        # So many commits that the list of free pages needs a branch page.
+        # Enough commits that the list of free pages needs a branch page.
         for first in range(0, PAYLOADS, 8):
             delete(store, range(first, first + 8))
         release(store)

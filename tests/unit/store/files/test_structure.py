@@ -38,7 +38,7 @@ def filled(path: Path) -> Path:
 
 
 def read_all(path: Path) -> tuple[dict[str, list[tuple[bytes, bytes]]], bytes, int]:
-    """Every row, the hash, and how many rows were hashed."""
+    """Returns every row, the content hash, and the number of rows hashed."""
     store = Store(path)
     try:
         with store.read() as view:
@@ -58,7 +58,7 @@ def test_an_intact_file_passes(whole: Path) -> None:
 
 
 def test_values_that_were_made_shorter_before_they_were_committed_pass(tmp_path: Path) -> None:
-    """LMDB leaves them the pages they had: a lease block of which a part was settled at once."""
+    """LMDB keeps their original overflow pages. This happens to a lease that is partly acknowledged at once."""
     path = filled(tmp_path / "store")
     store = Store(path.parent)
     writer = Writer(store)
@@ -107,7 +107,7 @@ def test_a_flipped_bit_is_found_or_changes_the_content_hash_or_does_nothing(
         directory = tmp_path / str(turn)
         directory.mkdir()
         data = bytearray(whole.read_bytes())
-        # Page headers and the pages' lists of rows are few bytes; half of the flips go there.
+        # Page headers and the lists of row offsets are only a few bytes, so half of the flips are aimed at them.
         position = chance.randrange(len(data))
         if turn % 2:
             position = position // 4_096 * 4_096 + chance.randrange(200)
@@ -158,7 +158,7 @@ def test_corruption_that_a_reader_finds_is_recorded_for_the_owner(tmp_path: Path
     store = Store(tmp_path)
     with pytest.raises(StoreCorrupt, match=str(tmp_path / "data.mdb")), store.read():
         raise lmdb.CorruptedError("a page")
-    assert "a page" in store.damage
+    assert "a page" in store.corruption
     store.close()
 
 
@@ -167,7 +167,7 @@ def test_a_detached_view_outlives_commits_until_it_blocks_the_store(tmp_path: Pa
     writer = Writer(store)
     writer.put(writer.tables.jobs, b"1", b"")
     store.commit()
-    held = store.hold()
+    held = store.open_detached_view()
     writer.put(writer.tables.jobs, b"2", b"")
     store.commit()
     assert held.view.entries(held.view.tables.jobs) == 1
@@ -182,7 +182,9 @@ def test_a_detached_view_outlives_commits_until_it_blocks_the_store(tmp_path: Pa
 
 
 def short_file(directory: Path) -> Path:
-    """A store whose file is shorter than its root says, since LMDB never wrote pages that came and went in a commit."""
+    """Returns a store whose file is shorter than its meta page says: LMDB never wrote pages freed within
+    their commit.
+    """
     store = Store(directory)
     writer = Writer(store)
     writer.put(writer.tables.jobs, b"kept", b"kept")
@@ -222,5 +224,5 @@ def test_a_file_that_lacks_a_page_in_use_is_refused(
         monkeypatch.setattr(structure.check_structure, "__kwdefaults__", {"max_bytes": 1})
     with data.open("r+b") as file:
         file.truncate(data.stat().st_size // 2 // 4096 * 4096)
-    with pytest.raises(StoreCorrupt, match="bytes where" if is_large else "damaged"):
+    with pytest.raises(StoreCorrupt, match="bytes where" if is_large else "corrupt"):
         Store(data.parent)
