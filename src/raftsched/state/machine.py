@@ -305,8 +305,7 @@ class Machine:
         return due_lanes.scan(self._context, start, until_ms, limit)
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution, lane) for a queue's lanes whose executions are stored mixed with those of other
-        lanes.
+        """Returns (oldest execution, lane) for a queue's lanes that are stored interleaved with other lanes.
 
         Examines at most `most` lanes of all queues. Thread-safe.
         """

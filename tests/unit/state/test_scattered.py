@@ -1,6 +1,4 @@
-"""Executions with scattered ids have the same outcome at level 3 as at level 2, at a cost independent of
-adjacent ids.
-"""
+"""Executions with scattered ids have the same outcome at levels 2 and 3, and a low cost at level 3."""
 
 import random
 from collections import Counter

@@ -196,9 +196,7 @@ class _BlockPositions:
         return groups.picked(values, self._positions_of(ids))
 
     def times_of(self, one: Group, times: bytes) -> bytes:
-        """Returns the packed start and end times of a group's executions, from a column that is parallel to
-        the block.
-        """
+        """Returns a group's packed start and end times, from a column that is parallel to the block."""
         width = columns.TIMES_BYTES
         if isinstance(one, Segment) and not self._positions:
             start = one.first - self.ids[0]

@@ -159,8 +159,7 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
 
 
 def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
-    """Records the workflow whose steps the action is in the middle of ending (0 for none), and releases the previous
-    one.
+    """Records the workflow that the action has partly ended (0 for none), and releases the previous one.
 
     The steps of that workflow are suppressed: cancelling one step must not start a downstream step that the action is
     about to cancel too.

@@ -92,9 +92,7 @@ def _record_early_jitter(
     profiles: dict[int, Profile],
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
-    """Records for each schedule how early its jobs may fire by negative jitter, so that enough ticks are
-    precomputed.
-    """
+    """Records how early jitter may fire each schedule's jobs, so that enough ticks are precomputed."""
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
         if pending is not None:

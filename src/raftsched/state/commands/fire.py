@@ -212,9 +212,7 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
 
 
 def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
-    """Returns the tick after `tick` if `tick` can simply fire; 0 if the job needs more care or no next tick
-    is known.
-    """
+    """Returns the tick after `tick`; 0 if that is unknown, or if `tick` needs a catch-up decision first."""
     timetable, tick_ms = context.ticks.timetable(context.catalog.schedule(schedule)), keys.unpack_id(tick)
     if profile.fires_latest_only:
         next_ms = timetable.after(tick_ms) or 0

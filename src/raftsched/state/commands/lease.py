@@ -103,9 +103,7 @@ def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
 def _take(
     context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
 ) -> list[Group]:
-    """Takes up to `limit` executions from the ready queue, or fewer if their payloads exceed the command's
-    byte limit.
-    """
+    """Takes up to `limit` executions from the ready queue, or fewer if their payloads are too large."""
     handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())

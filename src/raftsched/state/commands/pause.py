@@ -149,9 +149,7 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
 
 
 def _record_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Stores the pause's start and end if the job has missed a tick, since catch-up needs them; otherwise
-    deletes them.
-    """
+    """Stores the pause's start and end for catch-up if the job has missed a tick, and otherwise deletes them."""
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
     if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:

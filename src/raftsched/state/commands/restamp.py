@@ -161,7 +161,7 @@ def _restamp(
 
 
 def _renumber(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
-    """Updates the sequence number of the next tick that a paused job has stored; see `pause.remember_tick`."""
+    """Updates the sequence number of the next tick that a paused job has stored; see `remember_tick`."""
     extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))

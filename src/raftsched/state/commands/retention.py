@@ -114,9 +114,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
 
 
 def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
-    """Whether a pass is in progress, or the oldest row of some table suggests that a new pass would remove
-    something.
-    """
+    """Whether a pass is in progress, or the oldest row of some table suggests that one is needed."""
     if context.writer.get(context.tables.meta, meta_keys.META_RECLAIM) is not None:
         return True
     if audit.has_old(context, settings.audit_age_ms, settings.audit_records):

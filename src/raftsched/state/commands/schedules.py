@@ -57,9 +57,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
 
 
 def request_stamping(context: ApplyContext, schedule: Schedule) -> None:
-    """Has `stamp_some` visit the schedule's jobs that are awaiting ticks, to assign their next tick or
-    complete them.
-    """
+    """Requests that `stamp_some` visit the schedule's jobs that are awaiting ticks."""
     context.writer.put(context.tables.meta, meta_keys.meta_stamping(schedule.id), keys.pack_id(0))
 
 
@@ -70,9 +68,7 @@ def has_stampable(context: ApplyContext) -> bool:
 
 
 def stamp_some(context: ApplyContext, limit: int) -> None:
-    """Assigns the next tick to up to `limit` jobs that are awaiting ticks, or completes them if their
-    schedule ended.
-    """
+    """Assigns the next tick to up to `limit` jobs awaiting ticks, or completes them if none will come."""
     cursor = context.writer.cursor(context.tables.meta)
     while limit and cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING):
         limit -= _stamp(context, context.catalog.schedule(cursor.key()[len(meta_keys.META_STAMPING) :]), limit)

@@ -134,11 +134,10 @@ def _leases_at_crash(context: ApplyContext, session: int) -> int:
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
-    """Whether the worker was silent for at least three quarters of its session's TTL, for example while blocked on the
-    GIL.
+    """Whether the worker was silent for at least three quarters of its session's TTL.
 
-    Such a worker has stopped its handlers, which counts as a crash. Silence across a change of leader does not count,
-    because the handlers are not to blame for it.
+    A handler that blocks the GIL can cause that. Such a worker has stopped its handlers, which counts as a crash.
+    Silence across a change of leader does not count, because the handlers are not to blame for it.
     """
     if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
         return False

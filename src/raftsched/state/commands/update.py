@@ -179,7 +179,7 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
     if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, job_key):
         raise JobStateForbids(
-            f"others depend on the job as {'one that runs once' if is_once else 'a recurring one'}; delete these first,"
+            f"the job has downstream jobs, so it must stay {'one-off' if is_once else 'recurring'}; delete them first,"
             " or create another job",
             job=str(command.job),
         )

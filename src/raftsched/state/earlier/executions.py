@@ -15,9 +15,7 @@ from raftsched.store.executions.table import Executions, IdRange
 
 
 class ExecutionsOfLevel2(Executions):
-    """Writes the search index immediately, as part of each change, so that its rows are included in the
-    state digest.
-    """
+    """Writes the search index as part of each change, so that its rows are included in the state digest."""
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:  # noqa: ARG002
         return self.find(columns.ranges(ids))

@@ -15,9 +15,7 @@ _LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 
 
 def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, int]:
-    """Returns the jobs' schedules whose ticks are not computed up to `now_ms`, each mapped to the time that
-    they reach.
-    """
+    """Maps each of the jobs' schedules whose computed ticks end before `now_ms` to the time at which they end."""
     short: dict[int, int] = {}
     for _, row in _recurring(view, jobs):
         table = view.get(view.tables.meta, meta_keys.meta_tick_table(row.schedule))

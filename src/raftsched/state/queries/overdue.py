@@ -237,9 +237,7 @@ class OverdueSearch:
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
 
     def _roots_due_ms(self) -> int:
-        """Returns when a one-off dependent job is due: with its last root, or with its first under the rule
-        ANY_SUCCESS.
-        """
+        """Returns when a one-off dependent job is due: with its last root, or its first under ANY_SUCCESS."""
         times_ms = [one._job.scheduled_for_ms + one._jitter_ms for one in self._ancestors if one._wait is None]
         needs_one = self._wait is not None and self._wait.rule == Rule.ANY_SUCCESS
         return (min if needs_one else max)(times_ms, default=0)

@@ -19,9 +19,7 @@ _FAILED_REPLAY = (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
 def awaits_replay(view: View, job: JobRecord) -> bool:
-    """Whether a one-off job's rule can still be met if the replays in progress succeed, including those further
-    upstream.
-    """
+    """Whether a one-off job's rule can still be met if all replays in progress upstream of it succeed."""
     if job.row.state != rows.JOB_UPSTREAM_FAILED or job.wait is None or job.wait.recurring:
         return False
     first, edges = keys.pack_id(job.id), 0

@@ -219,9 +219,7 @@ class Graph:
         return Run(time_ms, self._infer_successes(filled))
 
     def _may_start(self, node: GraphNode, time_ms: int) -> bool:
-        """Whether a step waits for no upstream in this run: its tick has yet to fire, or its rule is
-        already decided.
-        """
+        """Whether a step needs no further upstream: its tick has yet to fire, or its rule is decided."""
         if node.row is None:
             return False
         if node.wait is None:

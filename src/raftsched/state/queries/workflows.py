@@ -21,9 +21,7 @@ class NodeRecord:
 
 
 def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | None]]:
-    """Yields the ids of workflows under `before`, newest first, each with the row of its first remaining
-    job, or None.
-    """
+    """Yields the workflow ids under `before`, newest first, each with its first remaining job's row or None."""
     cursor, jobs = view.cursor(view.tables.workflows), view.cursor(view.tables.jobs)
     while cursor.prev() if cursor.set_range(keys.pack_id(before)) else cursor.last():
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])

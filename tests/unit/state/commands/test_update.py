@@ -6,6 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, JobStateForbids, NameTaken
 from raftsched.state.commands import update as updating
 from raftsched.state.results import JobChanged
+from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import execution_pb2, job_pb2
@@ -143,7 +144,7 @@ def test_the_old_catch_up_policy_decides_about_missed_ticks(node: Node) -> None:
 
 
 def test_each_of_many_missed_ticks_runs_or_is_recorded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(updating, "FIRE_AT_ONCE", 3)
+    monkeypatch.setattr(schedule_end, "FIRE_AT_ONCE", 3)
     (job,) = node.create(ticks_ms=hourly(20), catch_up=ALL, overlap=ALLOW)
     node.now_ms = hourly(8)[-1] + 1
     node.do(update(node, job, reschedule=True, every_ms=HOUR_MS, due_ms=node.now_ms + 1))

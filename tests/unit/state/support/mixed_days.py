@@ -305,9 +305,7 @@ class MixedDay:
                     assert is_near, f"job {keys.unpack_id(job_key)} still follows the wrong clock"
 
     def finish(self) -> None:
-        """Checks that every execution finishes with a healthy worker, and that no rows remain after
-        deleting all jobs.
-        """
+        """Checks that a healthy worker finishes every execution, and that deleting all jobs leaves no rows."""
         node = self.node
         self.rise()
         for scope, name in LIMITED:

@@ -37,9 +37,7 @@ def change_ms(row: rows.ExecutionRow) -> int:
 
 
 def check_index(view: View) -> None:
-    """Asserts that the index has the state and time of each execution that it covers, and nothing about
-    removed ones.
-    """
+    """Asserts that the index has the state and time of each execution that it covers, and nothing else."""
     unindexed = execution_index.unindexed_until(view)
     indexed, spans = set(), set()
     view.catch_up()

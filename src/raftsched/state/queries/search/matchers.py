@@ -134,9 +134,7 @@ class ExecutionMatcher(_Matcher):
         self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
 
     def kinds(self) -> list[int] | None:
-        """Returns the execution index's bitmaps that cover all matches; None if successes, which have none,
-        can match.
-        """
+        """Returns the index's bitmaps that cover all matches; None if successes can match, which have none."""
         if ExecutionState.SUCCEEDED in self._states and not self._needs_error:
             return None
         kinds = [kind for kind in execution_index.KINDS if kind in self._states]
