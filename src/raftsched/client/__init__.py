@@ -3,7 +3,7 @@
     async with Client(["host:7101"]) as client:
         job = await client.create("reports.nightly", cron="0 2 * * *", time_zone="Europe/Berlin")
 
-`SyncClient` is the same for scripts without an event loop. A worker:
+`SyncClient` has the same methods, for programs without an event loop. A worker:
 
     app = Worker(["host:7101"])
 
@@ -12,8 +12,8 @@
 
     app.run()
 
-The modules at the top of this directory define the public classes, and keep their import paths from release to release.
-The methods of Client live in `calls/`. Conversions are in `messages/`, and connections in `transport/`.
+The modules at the top of this package define the public classes, and keep their import paths from release to release.
+The methods of Client are in `calls/`, protobuf conversions in `messages/`, and connections in `transport/`.
 """
 
 from importlib import import_module
@@ -34,7 +34,7 @@ from raftsched.client.alerts import (
     new_webhook_secret,
 )
 from raftsched.client.async_client import Client
-from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
+from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof  # released name
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
 from raftsched.client.cluster_values import (
@@ -222,7 +222,7 @@ __all__ = [
     "CalendarRule",
     "CalendarUse",
     "Caller",
-    "CallerProof",
+    "CallerProof",  # released name
     "CannotCallHere",
     "CatchUpPolicy",
     "ChannelHealth",

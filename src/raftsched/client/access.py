@@ -106,12 +106,13 @@ def grant_value(grant: access_pb2.Grant) -> Grant:
     )
 
 
-def identity_value(answer: access_pb2.WhoAmIResponse) -> Identity:
+def identity_value(answer: access_pb2.WhoAmIResponse) -> Identity:  # released name
+    response = answer  # released name
     return Identity(
-        caller=caller_value(answer.caller),
-        grant=grant_value(answer.grant) if answer.HasField("grant") else None,
-        mode=enum_value(AccessMode, access_pb2.AccessMode.Name, answer.mode, "ACCESS_MODE_"),
-        calls=tuple(answer.calls),
+        caller=caller_value(response.caller),
+        grant=grant_value(response.grant) if response.HasField("grant") else None,
+        mode=enum_value(AccessMode, access_pb2.AccessMode.Name, response.mode, "ACCESS_MODE_"),
+        calls=tuple(response.calls),
     )
 
 

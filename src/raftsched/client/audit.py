@@ -8,7 +8,7 @@ from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import audit_pb2
 
 
-class CallerProof(StrEnum):
+class CallerProof(StrEnum):  # released name
     """How a caller's name was authenticated."""
 
     UNSPECIFIED = "UNSPECIFIED"  # The caller is anonymous.
@@ -25,15 +25,16 @@ class Caller:
     """
 
     name: str
-    proof: CallerProof
+    proof: CallerProof  # released name
     stated_name: str
     address: str
 
     def __str__(self) -> str:
-        if self.proof is CallerProof.UNSPECIFIED:
+        method = self.proof  # released name
+        if method is CallerProof.UNSPECIFIED:  # released name
             return f"anonymous at {self.address}" if self.address else "anonymous"
         stated = f", states {self.stated_name}" if self.stated_name else ""
-        return f"{self.name} ({self.proof.lower()}{stated})"
+        return f"{self.name} ({method.lower()}{stated})"
 
 
 @frozen(kw_only=True)
@@ -63,8 +64,12 @@ class AuditRecord:
 
 
 def caller_value(caller: audit_pb2.Caller) -> Caller:
-    proof = enum_value(CallerProof, audit_pb2.CallerProof.Name, caller.proof, "CALLER_PROOF_")
-    return Caller(name=caller.name, proof=proof, stated_name=caller.stated_name, address=caller.address)
+    return Caller(
+        name=caller.name,
+        proof=enum_value(CallerProof, audit_pb2.CallerProof.Name, caller.proof, "CALLER_PROOF_"),  # released name
+        stated_name=caller.stated_name,
+        address=caller.address,
+    )
 
 
 def record_value(record: audit_pb2.AuditRecord) -> AuditRecord:

@@ -12,7 +12,7 @@ class FaultyProxy:
     """Forwards connections to `target` while its `async with` lasts."""
 
     def __init__(self, target: str, *, cut_after_bytes: float = math.inf, connect_s: float = 0.0) -> None:
-        """A connection is reset once `cut_after_bytes` have gone to the target, and takes `connect_s` to come about."""
+        """Each connection takes `connect_s` to establish, and is reset after `cut_after_bytes` towards the target."""
         self.address = ""
         self.connections = 0
         self.open_connections = 0
@@ -33,11 +33,11 @@ class FaultyProxy:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def forget(self) -> None:
-        """The present connections swallow all data from now on. New ones work."""
+        """Silently drops all further data of the existing connections, as a firewall would. New connections work."""
         self._forgotten = self.connections
 
     def cut(self) -> None:
-        """Resets the present connections."""
+        """Resets the existing connections."""
         for task in self._tasks:
             task.cancel()
 

@@ -1,4 +1,4 @@
-"""Handlers that the tests run in processes: they must be found by the name of their module."""
+"""Handlers that the tests run in processes. They live here because a handler process must be able to import them."""
 
 import asyncio
 import contextvars
@@ -24,7 +24,7 @@ def write_pid_and_hang(context: Context, payload: bytes) -> None:
 
 
 def run_a_command(context: Context, payload: bytes) -> None:
-    """Writes the command's pid."""
+    """Runs a long subprocess, and writes its pid to a file."""
     with subprocess.Popen(["sleep", "600"]) as command:
         Path(payload.decode(), f"{context.execution_id}-{context.attempt}").write_text(str(command.pid))
 
@@ -36,7 +36,7 @@ def run_a_command_and_die(_context: Context, payload: bytes) -> None:
 
 
 def terminate_what_it_started(_context: Context, _payload: bytes) -> list[int]:
-    """How a command and a fork ended."""
+    """Terminates a subprocess and a forked child, and returns their exit codes."""
     command = subprocess.Popen(["sleep", "600"])
     fork = os.fork()
     if fork == 0:
@@ -61,7 +61,7 @@ def die(_context: Context, _payload: bytes) -> None:
 
 
 def fork_and_die(_context: Context, _payload: bytes) -> None:
-    """Its child holds the pipe to the worker open for a while."""
+    """Exits while a forked child keeps the pipe to the worker open."""
     if os.fork() == 0:
         signal.alarm(600)
         signal.pause()
@@ -98,7 +98,7 @@ def fork_and_exit_there(_context: Context) -> None:
 
 
 class NeedsTwo(Exception):
-    """pickle would call the constructor with one argument."""
+    """An exception that cannot be unpickled, because pickle calls its constructor with one argument."""
 
     def __init__(self, part: int, whole: int) -> None:
         super().__init__(f"{part} of {whole}")
@@ -109,7 +109,7 @@ def raise_unpicklable(_context: Context) -> None:
 
 
 def talk_and_end(context: Context, payload: bytes) -> None:
-    """Prints, logs and reports progress. The payload says how it ends."""
+    """Prints, logs and reports progress. The payload selects the outcome: "crash", "fail" or success."""
     print("printed by", context.execution_id)
     logging.getLogger("shop").warning("logged by %d", context.execution_id)
     context.progress(context.execution_id)
@@ -124,7 +124,7 @@ _left_behind: list[threading.Thread] = []
 
 
 def leave_a_talker_behind(context: Context, _payload: bytes) -> None:
-    """The first call starts a thread that talks during the second call."""
+    """The first call starts a thread that prints and logs during the second call."""
     if _left_behind:
         _next_began.set()
         _left_behind.pop().join()

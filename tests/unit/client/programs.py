@@ -1,4 +1,4 @@
-"""Runs a user's program as a process of its own, for behaviour that depends on signals, streams or interpreter exit."""
+"""Runs a user's program as a subprocess, for behaviour that depends on signals, streams or interpreter exit."""
 
 import asyncio
 import contextlib
@@ -37,7 +37,7 @@ class Program:
 async def program(
     directory: Path, addresses: Sequence[str], source: str, command: Sequence[str] = SCRIPT
 ) -> AsyncIterator[Program]:
-    """Saves `source` as shop.py and starts `command` beside it. Its process group is killed at the end."""
+    """Saves `source` as shop.py and starts `command` in that directory. Kills its process group at the end."""
     (directory / "shop.py").write_text(textwrap.dedent(source))
     env = {**os.environ, "RAFTSCHED_NODES": ",".join(addresses), "PYTHONUNBUFFERED": ""}
     with (directory / "out").open("w") as out, (directory / "err").open("w") as err:

@@ -1,4 +1,8 @@
-"""Asks a node with one client before and after a fork; its arguments are the address and when to ask."""
+"""Creates jobs with one client in a parent and its forked child.
+
+The arguments are the node's address and optional flags: "before" connects before the fork, and "busy" holds the
+client's lock during it.
+"""
 
 import os
 import sys
@@ -20,13 +24,13 @@ def create() -> str:
 if "before" in when:
     print("before", create(), flush=True)
 if "busy" in when:
-    # As another thread does in the middle of a call.
+    # This simulates another thread that is in the middle of a call.
     client._lock.acquire()
 child = os.fork()
 if child == 0:
     print("child", create(), flush=True)
     client.close()
-    # Not through the exit handlers of the parent.
+    # Skip the exit handlers that were inherited from the parent.
     os._exit(0)
 os.waitpid(child, 0)
 if "busy" in when:

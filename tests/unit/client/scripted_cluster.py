@@ -1,4 +1,7 @@
-"""Real gRPC servers that speak the worker protocol over a small lease book in memory, and do as a test tells them."""
+"""A fake cluster for worker tests: real gRPC servers that speak the worker protocol over in-memory state.
+
+Tests add executions, and inject faults through the flags of `ScriptedNode` and `ScriptedCluster`.
+"""
 
 import asyncio
 import contextlib
@@ -18,8 +21,8 @@ from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.waiting import DEADLINE_S
 
 END_OF_STREAM = vars(grpc.aio)["EOF"]
-# A lease that so many heartbeats in a row do not list did not arrive, or is not held any more. The first of them may
-# have been sent before it came.
+# A lease is taken back after this many consecutive heartbeats omit it. One is not enough, because a heartbeat may have
+# been sent before the lease arrived.
 UNLISTED_HEARTBEATS = 4
 
 
@@ -37,7 +40,7 @@ class Entry:
     attempt: int = 1
     errors: list[str] = field(default_factory=list)
     started: bool = False
-    # Heartbeats in a row that did not list its lease.
+    # The number of consecutive heartbeats that omitted the execution's lease.
     unlisted: int = 0
 
 
@@ -50,36 +53,36 @@ class Connection:
         self.queues: tuple[str, ...] = ()
         self.credit = 0
         self.sent = 0
-        self.ack_buffer: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
+        self.outgoing: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
 
     def send(self, **message: Any) -> None:
-        self.ack_buffer.put_nowait(worker_pb2.ServerMessage(**message))
+        self.outgoing.put_nowait(worker_pb2.ServerMessage(**message))
 
     def end(self) -> None:
-        self.ack_buffer.put_nowait(None)
+        self.outgoing.put_nowait(None)
 
 
 class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
-    """One node; `start` and `stop` it at will, it keeps its port."""
+    """One node. Tests may `start` and `stop` it repeatedly, and it keeps its port."""
 
     def __init__(self, cluster: "ScriptedCluster", number: int) -> None:
         self.cluster = cluster
         self.number = number
         self.port = 0
         self.connections: list[Connection] = []
-        # Streams that were ever opened here.
+        # The number of streams ever opened to this node.
         self.streams = 0
-        # Messages this node received, with their kind.
+        # Every message that this node has received, as (kind, message).
         self.received: list[tuple[str, Any]] = []
-        # Loses what it is told.
+        # If set, the node records incoming messages but does not act on them, as if it hung.
         self.deaf = False
-        # Confirms with retry.
+        # If set, the node responds to every Ack and Fail with `retry`.
         self.without_quorum = False
-        # Dismisses every stream.
+        # If set, the node sends Drain right after every Welcome, as if it were shutting down.
         self.leaving = False
-        # Leases nothing.
+        # If set, the node grants no leases by itself.
         self.idle = False
-        # Answers heartbeats that much later.
+        # The delay before the node acknowledges a heartbeat.
         self.renews_after_s = 0.0
         self._server: grpc.aio.Server | None = None
 
@@ -97,7 +100,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         server, self._server = self._server, None
         if server is not None:
             await server.stop(0)
-            # Its streams end a moment later, and would be leased what nobody gets.
+            # The streams end slightly later. Until then, executions could be leased to them and never arrive.
             await self.cluster.until(lambda: not self.connections)
 
     def messages(self, kind: str) -> list[Any]:
@@ -118,14 +121,14 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         finally:
             for task in (reader, writer):
                 task.cancel()
-            # The node's stop may cancel the wait below.
+            # Clean up first, because stopping the node may cancel the wait below.
             if connection in self.connections:
                 self.connections.remove(connection)
             self.cluster.changed()
             await asyncio.gather(reader, writer, return_exceptions=True)
 
     async def _write(self, connection: Connection, context: Any) -> None:
-        while (message := await connection.ack_buffer.get()) is not None:
+        while (message := await connection.outgoing.get()) is not None:
             await context.write(message)
 
     async def _read(self, connection: Connection, context: Any) -> None:
@@ -142,7 +145,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
 
 
 class ScriptedCluster:
-    """The state that the nodes share. An async context manager."""
+    """The state that the nodes share. Use it as an async context manager, which starts and stops the nodes."""
 
     def __init__(
         self,
@@ -157,13 +160,15 @@ class ScriptedCluster:
         self.entries: dict[int, Entry] = {}
         self.sessions: set[int] = set()
         self.released: list[int] = []
-        self.answers: list[worker_pb2.CancelAnswer] = []
-        # Non-empty: every hello is refused with this text.
+        self.cancel_answers: list[worker_pb2.CancelAnswer] = []
+        # The same list, under the name that scripts outside this repository use.
+        self.answers = self.cancel_answers  # released name
+        # If not empty, every Hello is rejected with this message.
         self.refuse_hello = ""
-        # Refuses whoever names another one.
+        # A Hello that names a different cluster id is rejected.
         self.cluster_id = ""
         self.renewing = True
-        # What the newest heartbeat listed.
+        # The tokens in the latest heartbeat; None before the first.
         self.held_tokens: list[int] | None = None
         self._ttl_ms = ttl_ms
         self._heartbeat_ms = heartbeat_ms
@@ -193,7 +198,7 @@ class ScriptedCluster:
         return [connection for node in self.nodes for connection in node.connections]
 
     def add(self, handler: str, count: int = 1, *, payload: bytes = b"", **kind: Any) -> list[Entry]:
-        """Makes executions ready and leases them to whoever has credit."""
+        """Adds ready executions, and leases them to any stream with credit."""
         kind.setdefault("max_attempts", 3)
         kind.setdefault("queue", "default")
         job_kind = worker_pb2.JobKind(namespace="default", handler=handler, **kind)
@@ -207,7 +212,7 @@ class ScriptedCluster:
         return added
 
     def lease(self) -> None:
-        """Gives what is ready to streams with credit."""
+        """Leases ready executions to the streams that have credit."""
         for connection in self.connections:
             if connection.node.idle:
                 continue
@@ -254,7 +259,7 @@ class ScriptedCluster:
                 self._take_back_what_is_not_held(connection.session, self.held_tokens)
                 renewed = worker_pb2.ServerMessage(renewed=worker_pb2.Renewed(sequence=message.sequence))
                 loop = asyncio.get_running_loop()
-                loop.call_later(connection.node.renews_after_s, connection.ack_buffer.put_nowait, renewed)
+                loop.call_later(connection.node.renews_after_s, connection.outgoing.put_nowait, renewed)
         elif kind == "ack":
             pairs = [(lease.token, execution) for lease in message.leases for execution in lease.execution_ids]
             self._settle(connection, message.sequence, [(token, execution, "SUCCEEDED") for token, execution in pairs])
@@ -275,7 +280,7 @@ class ScriptedCluster:
                 self._give_back(entry for entry in self._held(lease.execution_ids) if entry.token == lease.token)
                 self.released.extend(lease.execution_ids)
         elif kind == "cancel_answer":
-            self.answers.append(message)
+            self.cancel_answers.append(message)
         elif kind == "goodbye":
             self.sessions.discard(connection.session)
             self._forget(connection)
@@ -283,7 +288,7 @@ class ScriptedCluster:
             connection.end()
 
     def expire(self) -> None:
-        """Ends all sessions, and tells their workers."""
+        """Expires all sessions, and notifies their workers."""
         self.sessions.clear()
         for connection in self.connections:
             connection.send(session_lost=worker_pb2.SessionLost(reason="expired"))
@@ -301,7 +306,7 @@ class ScriptedCluster:
         self._change.set()
 
     async def until(self, condition: Callable[[], object]) -> None:
-        """Waits for the condition, and asks it as soon as a message arrives."""
+        """Waits until the condition holds, checking it after each incoming message and every 20 ms."""
         async with asyncio.timeout(DEADLINE_S):
             while not condition():
                 self._change.clear()
@@ -366,7 +371,7 @@ class ScriptedCluster:
 
 @contextlib.asynccontextmanager
 async def serving(worker: Any) -> AsyncIterator[asyncio.Task[None]]:
-    """The worker, serving in a task; stopped, and waited for, at the end."""
+    """Serves the worker in a background task, then stops it and waits for it to finish."""
     task = asyncio.create_task(worker.serve())
     try:
         yield task

@@ -1,4 +1,4 @@
-"""Real gRPC servers for the unary services, that answer from a script."""
+"""A fake node for client tests: a real gRPC server for the unary services, with scripted failures."""
 
 import asyncio
 from collections import deque
@@ -21,22 +21,20 @@ from raftsched.v1 import (
     job_pb2_grpc,
 )
 
-Answer = Callable[[Any, Any], Any]
-
 
 class JobsNode(
     job_pb2_grpc.JobServiceServicer,
     execution_pb2_grpc.ExecutionServiceServicer,
     cluster_pb2_grpc.ClusterServiceServicer,
 ):
-    """A node; what `script` holds is used up first, one item a call, before it answers well."""
+    """A fake node. Each call first consumes one step of `script`, if any is left, and then responds normally."""
 
     def __init__(self, address: str = "127.0.0.1:0") -> None:
         self.requests: list[Any] = []
-        # Awaited for each call; they may abort it.
+        # Each step is awaited with the call's context, and may delay or abort the call.
         self.script: deque[Callable[[grpc.aio.ServicerContext[Any, Any]], Any]] = deque()
         self.jobs: dict[int, job_pb2.Job] = {}
-        # What creates that come with others are refused with, by the job's name; each is used once.
+        # Errors for individual creates within a bulk call, by job name. Each is used once.
         self.refusals: dict[str, job_pb2.CreateError] = {}
         self.index = 0
         self.node = 1
@@ -95,7 +93,7 @@ class JobsNode(
         return job_pb2.GetJobResponse(job=self.jobs[request.id or 1], index=self.index)
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: Any) -> job_pb2.ListJobsResponse:
-        """Pages of two; the second one is empty."""
+        """Returns four pages of two jobs each, except that the second page is empty."""
         await self._begin(request, context)
         page = int(request.page_token or 0)
         jobs = [] if page == 1 else [job_pb2.Job(id=2 * page + 1), job_pb2.Job(id=2 * page + 2)]
@@ -121,7 +119,7 @@ class JobsNode(
 
 
 def refusal(code: grpc.StatusCode, reason: str, **told: str) -> Any:
-    """A step of a script: fails the call the way a node does."""
+    """Returns a script step that fails the call with error details like a real node's."""
 
     async def refuse(context: Any) -> None:
         await context.abort_with_status(rpc_status.to_status(_status(code, reason, **told)))
@@ -130,7 +128,7 @@ def refusal(code: grpc.StatusCode, reason: str, **told: str) -> Any:
 
 
 def create_error(code: grpc.StatusCode, reason: str, **told: str) -> job_pb2.CreateError:
-    """What a create is refused with that came with others."""
+    """Returns the error for one create within a bulk call."""
     return job_pb2.CreateError.FromString(_status(code, reason, **told).SerializeToString())
 
 
@@ -150,15 +148,15 @@ def _status(
 
 
 async def hang(_context: Any) -> None:
-    """A step of a script: never answers."""
+    """A script step that never responds."""
     await asyncio.Event().wait()
 
 
 def last(step: Callable[[Any], Any], patch: pytest.MonkeyPatch) -> Callable[[Any], Any]:
-    """That step; whoever is refused from then on has no time left to ask again."""
+    """Wraps a script step so that it is the last attempt: the client's next backoff exceeds its timeout."""
 
     async def end(context: Any) -> None:
-        # The part of its backoff that a client waits.
+        # The client multiplies its backoff by this random factor.
         patch.setattr("random.uniform", lambda _least, _most: 1e9)
         await step(context)
 

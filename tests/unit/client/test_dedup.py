@@ -1,4 +1,4 @@
-"""What takes effect once though its handler runs twice: against a real node, and in a database of the handler's own."""
+"""A side effect happens once although its handler runs twice: with dedup keys, and with the handler's own database."""
 
 import asyncio
 import re
@@ -41,7 +41,7 @@ AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a node that serves."""
+    """The address of a running node."""
     with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "dedup-tests") as cluster:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
@@ -50,7 +50,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @asynccontextmanager
 async def running(node: str, queue: str, **handlers: Callable[..., Any]) -> AsyncIterator[Client]:
-    """A worker with these handlers on a queue of their own, and a client."""
+    """Serves these handlers on `queue`, and yields a client."""
     worker = Worker([node], queues=[queue])
     for name, function in handlers.items():
         worker.handler(name)(function)
@@ -59,7 +59,7 @@ async def running(node: str, queue: str, **handlers: Callable[..., Any]) -> Asyn
 
 
 async def finished(client: Client, job_id: int, *states: ExecutionState) -> Execution:
-    """The job's execution, once it is in one of these states, or has ended."""
+    """Returns the job's execution once it is in one of `states`, by default SUCCEEDED or DEAD_LETTER."""
     states = states or (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
 
     async def found() -> list[Execution]:
@@ -83,7 +83,7 @@ async def test_a_run_after_one_that_completed_finds_its_result(node: str) -> Non
                 return
             charged.append(context.idempotency_key)
             once.result = b"receipt 7"
-        # It dies after all was done.
+        # The attempt fails after it has completed the key.
         raise ConnectionError
 
     async with running(node, "completed", charge=charge) as client:
@@ -247,7 +247,7 @@ async def test_a_handler_on_the_event_loop_is_told_not_to_wait_there(node: str) 
 async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
     node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The example of docs/handlers.md, as it is printed there."""
+    """Runs the example of docs/handlers.md exactly as printed."""
     (recipe,) = [block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.S) if "sqlite3" in block]
     monkeypatch.chdir(tmp_path)
     with sqlite3.connect("books.db") as books:
@@ -261,7 +261,7 @@ async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
     def book_and_die(context: Context, payload: bytes) -> None:
         runs.append(context.attempt)
         if context.attempt == 2:
-            # Before the end of the transaction.
+            # This attempt fails in the middle of the transaction.
             with pytest.MonkeyPatch.context() as patch:
                 patch.setitem(shown, "int", fail)
                 shown["book"](context, payload)
@@ -273,7 +273,7 @@ async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
         raise OSError("the machine is gone")
 
     async with running(node, "recipe", book=book_and_die) as client:
-        # One after the other: what one breaks would break for all.
+        # Run the jobs one at a time, because the patch of one attempt would affect concurrent ones.
         ended = [await finished(client, await start(client, "book", "recipe", b"100")) for _ in range(3)]
     assert {execution.state for execution in ended} == {ExecutionState.SUCCEEDED}
     assert sorted(runs) == [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]

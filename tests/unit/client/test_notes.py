@@ -1,4 +1,4 @@
-"""Output and progress stay within their bounds on the worker."""
+"""The worker keeps an attempt's output and progress within their size and rate limits."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ from raftsched.v1 import worker_pb2
 
 def context_of(**batch: Any) -> Context:
     leased = worker_pb2.LeaseBatch(execution_ids=[7], job_ids=[1], scheduled_for_ms=[0], kinds=[{}], **batch)
-    # Through `single`, as a handler's process gets it.
+    # Pass the batch through `single`, as the worker does for a handler process.
     return Context(Block(Block(leased, received_ms=0).single(0), received_ms=0), 0, 0)
 
 

@@ -1,4 +1,4 @@
-"""What a handler raises reaches the cluster as what it means."""
+"""A handler's exception is reported to the cluster with the right class, delay and retry behaviour."""
 
 import logging
 import pickle
@@ -69,7 +69,7 @@ async def test_a_handler_says_when_to_try_again_and_when_it_is_not_yet_time() ->
             assert worker.stats.failed == 1
         limited_, early_, process_ = (message.failures[0] for message in cluster.all_messages("fail"))
         assert (limited_.retry_after_ms, limited_.snooze) == (120_000, False)
-        # What made it wait is what happened.
+        # RetryAfter is reported with the class of its cause.
         assert limited_.error_class == f"{__name__}.Declined"
         assert "429" in limited_.error
         assert (early_.retry_after_ms, early_.snooze, early_.error) == (250, True, "not before noon")
@@ -78,15 +78,15 @@ async def test_a_handler_says_when_to_try_again_and_when_it_is_not_yet_time() ->
 
 @pytest.mark.parametrize("delay", [-1.0, timedelta(days=31)])
 def test_a_delay_that_the_cluster_does_not_take_is_refused_where_it_is_made(delay: float | timedelta) -> None:
-    with pytest.raises(ValueError, match="is not from"):
+    with pytest.raises(ValueError, match="is not between"):
         RetryAfter(delay)
-    with pytest.raises(ValueError, match="is not from"):
+    with pytest.raises(ValueError, match="is not between"):
         Snooze(delay)
 
 
 @pytest.mark.parametrize("delay", [0, 0.0001, timedelta(0)])
 def test_no_delay_means_at_once_and_not_what_the_policy_says(delay: float | timedelta) -> None:
-    # Servers answer "Retry-After: 0".
+    # HTTP servers do send "Retry-After: 0".
     assert report_of(RetryAfter(delay)).retry_after_ms == 1
     assert report_of(Snooze(delay)).retry_after_ms == 1
 

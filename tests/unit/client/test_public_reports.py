@@ -32,7 +32,7 @@ async def cluster() -> AsyncIterator[ScriptedCluster]:
 
 @pytest.fixture
 def worker(cluster: ScriptedCluster) -> Worker:
-    """It has one slot, so a slot that is lost shows."""
+    """A worker with a single slot, so that a leaked slot makes the test hang."""
     made = Worker(cluster.addresses, concurrency=1)
     made.handler("fine")(lambda _context: None)
     return made

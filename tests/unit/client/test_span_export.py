@@ -1,4 +1,4 @@
-"""The OTEL_* variables choose the exporters, or get a warning."""
+"""The OTEL_* variables choose the span exporters, and unsupported values log a warning."""
 
 import pytest
 

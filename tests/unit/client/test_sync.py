@@ -1,4 +1,4 @@
-"""The blocking client answers as the asyncio one does, from any thread, and leaves nothing behind."""
+"""The blocking client behaves like the asyncio client, works from any thread, and leaks no threads."""
 
 import asyncio
 import gc
@@ -26,7 +26,7 @@ NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 
 
 def client_threads() -> list[threading.Thread]:
-    """Those of all clients in this process: other tests may share one that is open."""
+    """Returns the threads of all clients in this process, including any that other tests keep open."""
     return [thread for thread in threading.enumerate() if thread.name == "raftsched-client"]
 
 
@@ -76,7 +76,7 @@ async def test_what_a_listing_gives_may_go_straight_into_another_call() -> None:
 
         client = SyncClient([node.address])
         done = threading.Event()
-        # A daemon: nothing else would end it if it hung.
+        # The thread is a daemon, so that a deadlock cannot hang the test run.
         threading.Thread(target=script, daemon=True).start()
         assert await asyncio.to_thread(done.wait, 30)
         await asyncio.to_thread(client.close)
@@ -133,7 +133,7 @@ async def test_closing_ends_the_thread_and_calls_that_wait_and_refuses_new_ones(
 
 def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 10 * DEADLINE_S)
-    monkeypatch.setattr(channels, "_LONGEST_BACKOFF_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(channels, "_MAX_BACKOFF_S", 10 * DEADLINE_S)
     client = SyncClient(["127.0.0.1:1"], timeout_s=100 * DEADLINE_S)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(client.get, 1)
@@ -145,7 +145,7 @@ def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize(
-    ("when", "told"),
+    ("when", "expected"),
     [
         (["after"], ["child 1", "parent 2"]),
         (["before"], ["before 1", "child refused", "parent 2"]),
@@ -153,7 +153,7 @@ def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyP
     ],
     ids=["not yet used", "connected", "in use by a thread"],
 )
-async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], told: list[str]) -> None:
+async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], expected: list[str]) -> None:
     async with JobsNode() as node:
         script = Path(__file__).with_name("script_that_forks.py")
         process = await asyncio.create_subprocess_exec(
@@ -164,7 +164,7 @@ async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], told
         except TimeoutError:
             os.killpg(process.pid, signal.SIGKILL)
             raise
-        assert output.decode().splitlines() == told
+        assert output.decode().splitlines() == expected
 
 
 async def test_one_that_is_forgotten_unclosed_ends_its_thread_and_connections() -> None:

@@ -1,4 +1,4 @@
-"""The client's own types against the API's."""
+"""The client's enums match the enums of the API."""
 
 import importlib
 import pkgutil
@@ -19,7 +19,7 @@ def enums_of_both() -> Iterator[Any]:
 
 @pytest.mark.parametrize("theirs", [*enums_of_both()], ids=lambda found: str(found.name))
 def test_the_client_knows_every_value_of_the_apis_enums(theirs: Any) -> None:
-    """One that it lacks, such as a new reason for skipping, would be shown as UNSPECIFIED."""
+    """A missing member, such as a new skip reason, would be shown as UNSPECIFIED."""
     prefix = theirs.values[0].name.removesuffix("UNSPECIFIED")
     assert {value.name.removeprefix(prefix) for value in theirs.values} == set(getattr(client, theirs.name))
 

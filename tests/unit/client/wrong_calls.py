@@ -1,6 +1,6 @@
-"""Mistakes in calls that mypy must see. Nothing runs this file; `test_strict_types_hold` checks it with the source.
+"""Mistakes in calls that mypy must report. This file never runs; `test_strict_types_hold` type-checks it.
 
-Strict mypy refuses an `ignore` that hides no error. The check therefore fails once a stub or an answer becomes Any.
+Strict mypy rejects an `ignore` that hides no error. The check therefore fails if a stub or a response becomes Any.
 """
 
 from raftsched.cli.cluster.node_stubs import cluster_stub
@@ -11,7 +11,7 @@ from raftsched.v1 import cluster_pb2, job_pb2
 async def wrong_methods_and_requests(client: Client) -> None:
     await client._call(lambda stubs: stubs.jobs.GetJobs, job_pb2.GetJobRequest())  # type: ignore[attr-defined]
     await client._call(lambda stubs: stubs.jobs.GetJob, job_pb2.PauseJobRequest())  # type: ignore
-    # A read has no request_id, and a single job no pages.
+    # A read request has no request_id, and GetJob has no pages.
     await client._mutate(lambda stubs: stubs.jobs.GetJob, job_pb2.GetJobRequest())  # type: ignore[type-var]
     client._pages(lambda stubs: stubs.jobs.GetJob, job_pb2.GetJobRequest(), False)  # type: ignore[type-var]
 

@@ -76,8 +76,8 @@ async def _create_with_times(
         first = int(conflict.metadata["first_job_id"])
     if isinstance(request, job_pb2.BatchCreateJobsRequest):
         ids = range(first, first + len(request.jobs))
-        return cast("Answer", job_pb2.BatchCreateJobsResponse(job_ids=ids, existed=True))
-    return cast("Answer", job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True))
+        return cast("Response", job_pb2.BatchCreateJobsResponse(job_ids=ids, existed=True))
+    return cast("Response", job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True))
 
 
 async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:

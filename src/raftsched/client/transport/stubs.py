@@ -24,9 +24,9 @@ from raftsched.v1.queue_pb2_grpc import QueueServiceStub
 from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
 
 Request = TypeVar("Request")
-Response = TypeVar("Answer")
+Response = TypeVar("Response")
 Request_contra = TypeVar("Request_contra", contravariant=True)
-Response_co = TypeVar("Answer_co", covariant=True)
+Response_co = TypeVar("Response_co", covariant=True)
 Metadata = tuple[tuple[str, str], ...]
 
 

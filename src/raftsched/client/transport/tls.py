@@ -15,7 +15,9 @@ from raftsched.client.transport import stand_in
 logger = logging.getLogger("raftsched.client.tls")
 
 RELOAD_INTERVAL_S = 1.0
-_PARTS = ("authority", "certificate", "key")
+# The three files, by their names as parameters of TlsFiles, as fields of errors and in RAFTSCHED_TLS_*.
+_CA = "authority"  # released name
+_PARTS = (_CA, "certificate", "key")
 
 
 class TlsFiles(grpc.ChannelCredentials):
@@ -24,21 +26,20 @@ class TlsFiles(grpc.ChannelCredentials):
     Raises InvalidField if a file is missing or invalid. If a file becomes invalid later, the last valid content stays
     in use.
 
-    Args:
-        authority: The certificate authority (CA) certificate that signed the nodes' certificates, or a bundle of them.
-        certificate: This program's client certificate, for nodes that require mutual TLS.
-        key: The unencrypted private key of `certificate`.
+    The first argument is the certificate of the certificate authority (CA) that signed the nodes' certificates, or a
+    bundle of several. `certificate` and `key` are this program's client certificate and its unencrypted private key,
+    for nodes that require mutual TLS.
     """
 
     def __init__(
         self,
-        authority: str | os.PathLike[str],
+        authority: str | os.PathLike[str],  # released name
         certificate: str | os.PathLike[str] | None = None,
         key: str | os.PathLike[str] | None = None,
     ) -> None:
         if (certificate is None) != (key is None):
             raise InvalidField("and key belong together; give both or neither", field="certificate")
-        given = zip(_PARTS, (authority, certificate, key), strict=True)
+        given = zip(_PARTS, (authority, certificate, key), strict=True)  # released name
         self._paths = {part: Path(path).absolute() for part, path in given if path is not None}
         # The last valid content of the files, from which `_current` was built.
         self._contents: dict[str, bytes] = {}
@@ -80,7 +81,7 @@ class TlsFiles(grpc.ChannelCredentials):
             # `_check` reads the files again, so make sure that they were not rotated in between.
             if self._read() == contents:
                 own = contents.get("key"), contents.get("certificate")
-                self._current = grpc.ssl_channel_credentials(contents["authority"], *own)
+                self._current = grpc.ssl_channel_credentials(contents[_CA], *own)
                 self._contents = contents
 
     def _read(self) -> dict[str, bytes]:
@@ -95,11 +96,11 @@ class TlsFiles(grpc.ChannelCredentials):
     def _check(self) -> None:
         """Raises InvalidField for invalid files. gRPC would report them only as an unreachable node."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        authority, certificate, key = map(self._paths.get, _PARTS)
+        ca, certificate, key = map(self._paths.get, _PARTS)
         try:
-            context.load_verify_locations(authority)
+            context.load_verify_locations(ca)
         except OSError:
-            raise InvalidField(f"{authority} is not a CA certificate", field="authority") from None
+            raise InvalidField(f"{ca} is not a CA certificate", field=_CA) from None
         if certificate is not None:
             try:
                 context.load_cert_chain(certificate, key, password="")
@@ -131,7 +132,7 @@ def chosen_credentials(credentials: grpc.ChannelCredentials | None) -> grpc.Chan
     # An in-process test cluster needs no TLS files, even if the application's variables name some.
     if not paths or stand_in.current is not None:
         return NO_TLS
-    if len(paths) < len(_PARTS) and list(paths) != ["authority"]:
+    if len(paths) < len(_PARTS) and list(paths) != [_CA]:
         missing = next(part for part in _PARTS if part not in paths)
         raise InvalidField(f"must be set too, since {_variable(list(paths)[-1])} is", field=_variable(missing))
     try:

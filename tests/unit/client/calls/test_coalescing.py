@@ -1,4 +1,4 @@
-"""Creates that are asked for while others are under way go together, and nobody can tell from the answers."""
+"""Concurrent creates are coalesced into bulk calls, and each caller still gets its own response or error."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -30,20 +30,20 @@ FULL = grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
 async def create(client: Client, *names: str) -> list[Job | BaseException]:
-    """All at once; errors are returned."""
+    """Creates the named jobs concurrently, and returns each job or its error."""
     async with asyncio.timeout(DEADLINE_S):
         calls = (client.create("h", run_at=NOW, name=name, request_id=f"key-{name}") for name in names)
         return await asyncio.gather(*calls, return_exceptions=True)
 
 
 def names_of(request: Any) -> list[str]:
-    """Of the jobs of one call."""
+    """Returns the names of the jobs in one single or bulk request."""
     requests = [request] if isinstance(request, job_pb2.CreateJobRequest) else request.requests
     return [one.job.name for one in requests]
 
 
 class Held:
-    """A step of a script: the call waits until it is let go."""
+    """A script step that blocks the call until the test releases it."""
 
     def __init__(self) -> None:
         self.begun = asyncio.Event()
@@ -142,12 +142,12 @@ async def test_a_message_that_a_node_refuses_goes_to_the_next() -> None:
         assert all(isinstance(job, Job) for job in jobs)
 
 
-@pytest.mark.parametrize("patience_s", [0.0, 60.0])
+@pytest.mark.parametrize("max_wait_s", [0.0, 60.0])
 async def test_what_may_still_be_carried_out_is_not_said_to_be_impossible(
-    patience_s: float, monkeypatch: pytest.MonkeyPatch
+    max_wait_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # With it each is asked for singly once more at the end, or not.
-    monkeypatch.setattr(coalescing, "MAX_WAIT_S", patience_s)
+    # With 0, each create is retried singly after the bulk call fails. With 60, it has too little time left for that.
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", max_wait_s)
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.05)
     async with JobsNode() as node, Client([node.address], timeout_s=0.6) as client:
         node.script.extend([hang, *[refusal(UNAVAILABLE, "NO_QUORUM")] * 50])
@@ -179,7 +179,7 @@ async def test_what_was_perhaps_accepted_before_the_disks_were_full_is_not_said_
 
 
 async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    # None is asked for singly at the end.
+    # No create is retried singly after the bulk call fails.
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     async with JobsNode() as node:
         refuse = refusal(UNAVAILABLE, "NO_QUORUM", message="no leader")
@@ -264,7 +264,7 @@ async def test_a_message_is_bounded_by_number_and_bytes(monkeypatch: pytest.Monk
 
 
 async def test_a_node_that_hangs_costs_one_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
-    # The next attempt has twice as long for its answer.
+    # The retry gets twice this timeout.
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 1.0)
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.append(hang)

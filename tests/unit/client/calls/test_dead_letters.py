@@ -1,4 +1,4 @@
-"""Many dead letters, against a real node: none is dropped, and all are replayed in batches."""
+"""Thousands of dead letters on a real node: none is dropped, and all are replayed in batches."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -28,7 +28,7 @@ MANY = 2 * BATCH_REPLAYS + 500
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a node that serves."""
+    """The address of a running node."""
     with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "letter-tests") as cluster:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
@@ -36,7 +36,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 async def status_when(client: Client, question: Callable[[ClusterStatus], bool]) -> ClusterStatus:
-    """The cluster's status, once the answer is yes."""
+    """Returns the cluster's status as soon as it meets the condition."""
 
     async def wanted() -> ClusterStatus | None:
         return status if question(status := await client.status()) else None

@@ -1,4 +1,4 @@
-"""The client registers and reads jobs through any node, repeats what may be repeated, and says what went wrong."""
+"""The client creates and reads jobs through any node, retries where that is safe, and raises informative errors."""
 
 import asyncio
 from datetime import UTC, datetime, timedelta, timezone
@@ -37,7 +37,7 @@ from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
-# What a node that hangs costs these tests; on a slow machine, those that do not hang need some of it.
+# The attempt timeout, which each hung node costs these tests. It must suffice for a healthy node on a slow machine.
 ATTEMPT_S = 1.0
 
 

@@ -1,4 +1,4 @@
-"""Schedules and calendars as the client's values, through a real API."""
+"""Schedules and calendars round-trip through the client and a real API server."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, date, datetime, timedelta

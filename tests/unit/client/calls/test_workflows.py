@@ -44,7 +44,7 @@ ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.UPSTREAM_FAILED, Job
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a node that serves."""
+    """The address of a running node."""
     with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "workflow-tests") as cluster:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
@@ -150,7 +150,7 @@ async def test_the_workflow_of_the_docs_runs(node: str) -> None:
     blocks = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     (create,) = [block for block in blocks if "create_workflow" in block]
     (handlers,) = [block for block in blocks if "upstream_result" in block]
-    # On a queue of its own, and now rather than at two in the morning.
+    # Run the example on a separate queue, and now instead of at 02:00.
     create = create.replace('cron="0 2 * * *", time_zone="Europe/Berlin"', 'run_at=now, queue="readme"')
     create = create.replace('"etl.load"', '"etl.load", queue="readme"').replace('"mail.send"', '"m", queue="readme"')
     names = {"Node": Node, "JobSpec": JobSpec, "DependencyRule": DependencyRule, "json": json}

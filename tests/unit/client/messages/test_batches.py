@@ -1,4 +1,4 @@
-"""create_many converts shared settings once, and reads the next batch while the previous one is under way."""
+"""create_many converts shared settings once, and reads the next batch while the previous one is in flight."""
 
 import random
 import time
@@ -23,7 +23,7 @@ TIMES = [TWICE, TWICE.replace(fold=1), datetime(1969, 1, 1, 0, 0, 0, 7, UTC), da
 
 def test_each_spec_becomes_the_same_message_as_alone() -> None:
     rng, batcher, expected = random.Random(1), Batcher("ours"), []
-    # One list, changed from spec to spec.
+    # All specs share this list, which is mutated between them.
     upstreams = [0]
     for number in range(2_000):
         upstreams[0] = number
@@ -72,7 +72,8 @@ async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatc
     def slow() -> Iterator[JobSpec]:
         yield from [JobSpec("h")] * 11
         let_last("the source blocks the event loop", 0.2)
-        # The second try gets all the time that a slow machine needs. The block must still look longer than that.
+        # Give the retry a timeout that suffices on a slow machine, and advance the clock so that the blocking still
+        # appears longer than that timeout.
         client._timeout_s = DEADLINE_S
         monkeypatch.setattr(create_calls, "monotonic", lambda: time.monotonic() + DEADLINE_S)
 

@@ -1,4 +1,4 @@
-"""Fields are filled alike by every implementation of protobuf."""
+"""The field setters behave the same with every implementation of protobuf."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A class of `frozen` acts like an ordinary frozen dataclass, whichever use comes first."""
+"""A `frozen` class behaves like an ordinary frozen dataclass, whichever operation is used first."""
 
 import copy
 import inspect

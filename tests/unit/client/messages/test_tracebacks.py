@@ -11,7 +11,7 @@ LIBRARY = "/venv/lib/python3.11/site-packages/orm/db.py"
 
 
 def calling(filename: str, name: str, inner: Callable[[], None], depth: int = 1) -> Callable[[], None]:
-    """Wraps a function in so many frames of that file."""
+    """Wraps a function in `depth` frames that appear to come from `filename`."""
     for _ in range(depth):
         scope: dict[str, Any] = {"inner": inner}
         exec(compile(f"def {name}(): inner()", filename, "exec"), scope)

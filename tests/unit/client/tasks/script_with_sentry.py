@@ -1,4 +1,4 @@
-"""Makes dead letters of every kind, and prints Sentry's events. Sentry patches the process that it is set up in."""
+"""Produces every kind of dead letter, and prints Sentry's events. It is a script because Sentry patches its process."""
 
 import asyncio
 import json
@@ -92,7 +92,7 @@ async def main() -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(format="%(levelname)s %(message)s")
-    # Before its release 3, Sentry made an event of each ERROR record by default.
+    # Before release 3, sentry-sdk sent an event for each ERROR record by default.
     integrations = [LoggingIntegration(event_level=logging.ERROR)] if "errors" in sys.argv else []
     sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=integrations)
     asyncio.run(main())

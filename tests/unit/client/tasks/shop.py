@@ -12,7 +12,7 @@ from uuid import UUID
 from raftsched.client import Context, Worker, current_context
 
 app = Worker()
-# The marks that middleware and hooks have left in this process.
+# The trace of the middleware and hooks that have run in this process.
 marks: list[str] = []
 
 

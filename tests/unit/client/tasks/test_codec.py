@@ -1,4 +1,4 @@
-"""A task's arguments and result travel as plain JSON, and wrong ones are refused where they arise."""
+"""A task's arguments and result are serialized as plain JSON, and invalid ones are rejected at their source."""
 
 import functools
 import json
@@ -129,7 +129,7 @@ def test_every_kind_of_parameter_gets_its_argument() -> None:
 
 
 @pytest.mark.parametrize(
-    ("payload", "told"),
+    ("payload", "message"),
     [
         (b"", "user: Field required"),
         (b"[]", "arguments: Input should be an object"),
@@ -138,8 +138,8 @@ def test_every_kind_of_parameter_gets_its_argument() -> None:
         (b'{"colour": 1}', "colour: there is no such parameter"),
     ],
 )
-def test_a_payload_that_no_longer_fits_fails_for_good(payload: bytes, told: str) -> None:
-    with pytest.raises(PlainFailure, match=rf"does not fit .*in_thread\(user: .*{told}") as failed:
+def test_a_payload_that_no_longer_fits_fails_for_good(payload: bytes, message: str) -> None:
+    with pytest.raises(PlainFailure, match=rf"does not fit .*in_thread\(user: .*{message}") as failed:
         run(in_thread, payload)
     assert failed.value.permanent
 

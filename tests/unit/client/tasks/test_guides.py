@@ -1,4 +1,4 @@
-"""The programs of the guides work: the FastAPI page, and the counterparts of other libraries' tutorials."""
+"""The example programs work: those of the FastAPI and tasks pages, and the ports of other libraries' tutorials."""
 
 import asyncio
 import runpy

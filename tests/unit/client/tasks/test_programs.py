@@ -32,7 +32,7 @@ def run(*arguments: object) -> subprocess.CompletedProcess[str]:
 
 
 def summary(event: dict[str, Any]) -> tuple[str, list[str], list[str]]:
-    """The handler, the errors from the first cause on, and the last error's functions."""
+    """Returns an event's handler, its exception types from the root cause on, and the last exception's functions."""
     errors = event["exception"]["values"]
     frames = errors[-1].get("stacktrace", {"frames": []})["frames"]
     assert all(frame["context_line"] for frame in frames)

@@ -33,13 +33,13 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture
 def client(address: str, request: pytest.FixtureRequest) -> Iterator[SyncClient]:
-    """The client of all tasks, in a namespace of this test."""
+    """The client that all tasks use, in a namespace named after the test."""
     with SyncClient([address], request.function.__name__[:60].replace("_", "-")) as client, tasks_use(client):
         yield client
 
 
 def deployed(client: SyncClient, application: str = "", **tasks: dict[str, Any]) -> Worker:
-    """An application whose tasks have these names and settings, and add their arguments."""
+    """Returns an application with tasks of these names and settings. Each task returns the sum of its arguments."""
     app = Worker(client.addresses, namespace=client.namespace, application=application, queues=[client.namespace])
     for name, settings in tasks.items():
 
@@ -51,7 +51,7 @@ def deployed(client: SyncClient, application: str = "", **tasks: dict[str, Any])
 
 
 def jobs_of(client: SyncClient) -> list[int]:
-    """A listing refuses a namespace that has never had a job."""
+    """Returns the job ids of the client's namespace. It lists all namespaces, because an unused one is rejected."""
     return [job.id for job in client.list(namespace="*", linearizable=True) if job.namespace == client.namespace]
 
 

@@ -1,4 +1,4 @@
-"""Mistakes with tasks that mypy must see, and the types that it must know. Nothing runs this file."""
+"""Mistakes with tasks that mypy must report, and types that it must infer. This file is only type-checked."""
 
 from dataclasses import dataclass
 from typing import assert_type

@@ -1,4 +1,4 @@
-"""Clients, workers and commands find the same nodes when they are given none."""
+"""Clients, workers and the command line use the same default node addresses."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def test_nodes_come_from_the_environment(monkeypatch, text, expected):
 @pytest.mark.parametrize("text", ["a", "a:1,b", "a:1;b:2", '"a:1 b:2"'])
 def test_a_malformed_variable_is_named_unless_addresses_are_given(monkeypatch, kind, text):
     monkeypatch.setenv("RAFTSCHED_NODES", text)
-    with pytest.raises(InvalidField, match="blanks or commas") as raised:
+    with pytest.raises(InvalidField, match="spaces or commas") as raised:
         kind()
     assert raised.value.field == "RAFTSCHED_NODES"
     assert kind(["c:3"]).addresses == ("c:3",)

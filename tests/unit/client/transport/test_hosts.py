@@ -47,9 +47,9 @@ async def test_greenlets_share_a_client_and_run_while_it_waits(
         calls = [gevent.spawn(ask) for _ in range(20)]
         gevent.wait(calls, count=19)
         client.close()
-        answers = [call.get() for call in calls]
+        responses = [call.get() for call in calls]
         with SyncClient() as other:
-            print(answers.count(3), answers.count("closed"), other.status().leader, asyncio._get_running_loop())
+            print(responses.count(3), responses.count("closed"), other.status().leader, asyncio._get_running_loop())
     """
     async with JobsNode() as node:
         node.script.append(hang)
@@ -87,7 +87,7 @@ async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
         import ctypes, os, sys
         from raftsched.client import ForkedWhileOpen, SyncClient
         client = SyncClient()
-        # The child must not be asked to hand the GIL to a thread that it lacks.
+        # Avoid a pending GIL switch at the fork: the child would wait for a thread that it lacks.
         sys.setswitchinterval(60)
         for _ in range(2):
             if ctypes.PyDLL(None).fork() == 0:
@@ -105,7 +105,7 @@ async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
 
 
 async def test_a_fork_after_a_close_finds_grpc_ended(tmp_path: Path) -> None:
-    """gRPC ends in threads of its own. A child that was forked before their end only sometimes hangs."""
+    """gRPC shuts down in background threads. A child forked before they exit hangs only sometimes, hence the loop."""
     source = """
         import contextlib, gc, os
         os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
@@ -120,7 +120,7 @@ async def test_a_fork_after_a_close_finds_grpc_ended(tmp_path: Path) -> None:
             with SyncClient() as client:
                 client.status()
                 if turn == 0:
-                    # A refusal leaves its channel to the garbage collector.
+                    # After a failed call, only the garbage collector frees the channel.
                     with contextlib.suppress(NodeTooOld):
                         client.get_calendar("holidays")
                 assert has_grpc_files()
@@ -176,7 +176,7 @@ async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
         with SyncClient([node.address]) as client:
             client._own_thread()._loop.call_soon_threadsafe(finalizer)
             patience_s, client._timeout_s = client._timeout_s, 0.0
-            with pytest.raises(DeadlineExceeded, match="does not run"):
+            with pytest.raises(DeadlineExceeded, match="thread is stuck"):
                 await asyncio.to_thread(client.cancel, 1)
             client._timeout_s = patience_s
             release.set()
@@ -190,7 +190,7 @@ async def test_a_call_ends_with_its_own_timeout_however_patient_the_client_is_wi
     async with JobsNode() as node:
         with SyncClient([node.address], timeout_s=3_600) as client:
             client._own_thread()._loop.call_soon_threadsafe(release.wait, 30)
-            with pytest.raises(DeadlineExceeded, match="does not run"):
+            with pytest.raises(DeadlineExceeded, match="thread is stuck"):
                 await asyncio.to_thread(client.wait_result, 1, timeout=0.1)
             release.set()
 

@@ -1,4 +1,4 @@
-"""Calls get through firewalls, proxies and slow lines, or say why they do not."""
+"""Calls get through firewalls, proxies and slow networks, or fail with an error that says why."""
 
 import asyncio
 import socket

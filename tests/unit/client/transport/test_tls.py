@@ -1,4 +1,4 @@
-"""A program's TLS files: their choice by variables, and their renewal."""
+"""A program's TLS files are chosen by environment variables, and can be rotated while it runs."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The places where a program finds its token."""
+"""A program takes its token from an argument, a variable or a file."""
 
 from pathlib import Path
 

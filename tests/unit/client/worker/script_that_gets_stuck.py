@@ -1,4 +1,4 @@
-"""A worker whose handlers do not end; its arguments are the addresses."""
+"""A worker script whose handlers never finish. Its arguments are the node addresses."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""A worker as a script that does not look whether it is the main program; its arguments are the addresses."""
+"""A worker script without `if __name__ == "__main__"`. Its arguments are the node addresses."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""A route that keeps the messages of a worker."""
+"""A fake Route that records the messages sent on it."""
 
 from raftsched.v1 import worker_pb2
 

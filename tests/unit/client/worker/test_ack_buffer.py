@@ -1,4 +1,4 @@
-"""Results gather into few messages: during an outage, and while the worker has work in stock."""
+"""The ack buffer batches results into few messages, during an outage and while the worker has a backlog."""
 
 import asyncio
 
@@ -14,13 +14,13 @@ from tests.waiting import DEADLINE_S
 
 async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -> None:
     route: Stream | None = None
-    on_resolved: dict[int, int] = {}
+    resolved: dict[int, int] = {}
 
     def choose(_avoid: Route | None) -> Route | None:
         return route
 
     def settle(block: LeasedBlock, count: int) -> None:
-        on_resolved[block.token] = on_resolved.get(block.token, 0) + count
+        resolved[block.token] = resolved.get(block.token, 0) + count
 
     counts = ResultCounts()
     ack_buffer = AckBuffer(choose_route=choose, on_resolved=settle, on_flush=lambda: None, counts=counts)
@@ -31,7 +31,7 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
         for token in (1, 2)
     ]
     for execution in range(1, 6_001):
-        # As handlers do that end one after the other, for longer than results gather.
+        # Flush after each result, as happens when handlers finish further apart than the batching delay.
         block = blocks[execution % 2]
         if execution % 3:
             ack_buffer.succeeded(block, execution, 1_000, 2_000, b"%d" % execution)
@@ -53,7 +53,7 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
         ack_buffer.confirm(route, worker_pb2.Confirm(sequence=part.sequence))
     assert told == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
     assert (counts.succeeded, counts.failed, counts.confirmed, ack_buffer.unconfirmed) == (4_000, 2_000, 6_000, 0)
-    assert on_resolved == {1: 3_000, 2: 3_000}
+    assert resolved == {1: 3_000, 2: 3_000}
 
 
 @pytest.mark.parametrize(("longest_s", "together"), [(DEADLINE_S, 3), (0, 1)])
@@ -98,7 +98,7 @@ async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirm
     )
     loop = asyncio.get_running_loop()
     for execution in (1, 2):
-        # The look comes after the timer of a result that leaves at once, and before that of one that gathers.
+        # The check runs after the timer of a result that is sent immediately, and before that of a batched result.
         seen: asyncio.Future[int] = loop.create_future()
         before_s = loop.time()
         ack_buffer.succeeded(block, execution, 1_000, 2_000)

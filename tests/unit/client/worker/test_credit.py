@@ -1,4 +1,4 @@
-"""Credit: as much as handlers can begin soon, spread over the nodes."""
+"""A worker grants as much credit as its handlers can start soon, distributed evenly over the nodes."""
 
 from hypothesis import given
 from hypothesis import strategies as st

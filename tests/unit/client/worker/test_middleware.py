@@ -1,4 +1,4 @@
-"""Middleware surrounds each attempt where the handler runs, and hooks surround the worker's work."""
+"""Middleware wraps each attempt where its handler runs, and hooks run before and after all handlers."""
 
 import asyncio
 import json
@@ -29,16 +29,16 @@ async def test_middleware_runs_in_order_where_the_handler_does_and_sees_its_erro
         worker = Worker(cluster.addresses, processes=1)
         worker.middleware(shop.outer)
         function = shop.tell_marks_async if mode == "async" else shop.tell_marks
-        worker.handler("tell", process=mode == "process", inline=mode == "inline")(function)
+        worker.handler("report", process=mode == "process", inline=mode == "inline")(function)
         worker.middleware(only_async)
         worker.middleware(shop.inner)
         worker.on_process_start(shop.mark_process)
         async with serving(worker):
             for payload, state in ((b"key", "FAILED"), (b"", "SUCCEEDED")):
-                entries = cluster.add("tell", payload=payload)
+                entries = cluster.add("report", payload=payload)
                 await cluster.until(lambda: cluster.states(entries) == {state})  # noqa: B023
     ((failure,),) = (message.failures for message in cluster.all_messages("fail"))
-    assert failure.error.startswith("ValueError: tell lacks 'key'")
+    assert failure.error.startswith("ValueError: report lacks 'key'")
     ((result,),) = (lease.results for message in cluster.all_messages("ack") for lease in message.leases)
     marks = ["outer at the same place", *["async"] * (mode == "async"), "inner at the same place"]
     assert json.loads(result) == ["prepared"] * (mode == "process") + marks * 2
@@ -47,9 +47,9 @@ async def test_middleware_runs_in_order_where_the_handler_does_and_sees_its_erro
 async def test_a_process_hook_that_fails_fails_the_attempt() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
-        worker.handler("tell", process=True)(shop.tell_marks)
+        worker.handler("report", process=True)(shop.tell_marks)
         worker.on_process_start(shop.refuse_process)
-        (entry,) = cluster.add("tell")
+        (entry,) = cluster.add("report")
         async with serving(worker):
             await cluster.until(lambda: entry.errors)
     assert entry.errors[0].startswith("OSError: no database")
@@ -107,7 +107,7 @@ def test_a_function_of_the_wrong_form_is_refused(method: str, function: Any) -> 
 
 async def test_middleware_that_a_process_cannot_import_is_refused_at_the_start() -> None:
     worker = Worker()
-    worker.handler("tell", process=True)(shop.tell_marks)
+    worker.handler("report", process=True)(shop.tell_marks)
     worker.middleware(lambda _context: open(__file__))  # noqa: SIM115
     with pytest.raises(InvalidField, match="top level of a module"):
         await worker.serve()

@@ -1,4 +1,4 @@
-"""A worker sends each attempt's output and progress, and nobody else's."""
+"""A worker sends each attempt's own output and progress, never mixed with another attempt's."""
 
 import asyncio
 import logging

@@ -1,4 +1,4 @@
-"""A flood of failures keeps each error's text, and takes only a few lines of the worker's log."""
+"""In a flood of failures, the cluster gets every error text, but the worker's log is rate-limited."""
 
 import json
 import logging
@@ -25,7 +25,7 @@ async def test_the_log_sums_up_repeats_and_still_shows_another_error(
         @worker.handler("send")
         async def send(_context: Context, payload: bytes) -> None:
             if int(payload) < 50:
-                raise ConnectionError(f"no answer for {int(payload)}")
+                raise ConnectionError(f"no response for {int(payload)}")
             raise KeyError(0)
 
         entries = [cluster.add("send", payload=b"%d" % number)[0] for number in range(51)]
@@ -33,7 +33,7 @@ async def test_the_log_sums_up_repeats_and_still_shows_another_error(
             await cluster.until(lambda: cluster.states(entries) == {"FAILED"})
     assert caplog.text.count("handler failed: ConnectionError") == in_full
     assert caplog.text.count("handler failed: KeyError") == 1
-    summary = "30 more failures of send with ConnectionError; the last: ConnectionError: no answer for "
+    summary = "30 more failures of send with ConnectionError; the last: ConnectionError: no response for "
     assert (summary in caplog.text) == (level == logging.INFO)
     errors = {failure.error for message in cluster.all_messages("fail") for failure in message.failures}
     assert len(errors) == 51

@@ -1,4 +1,4 @@
-"""The window keeps a line busy, and its queue short."""
+"""The send window uses the full bandwidth, and keeps the queueing delay short."""
 
 from collections import deque
 

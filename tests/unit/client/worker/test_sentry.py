@@ -1,4 +1,4 @@
-"""A run timeout that the cluster notices first reaches Sentry if it makes a dead letter."""
+"""A run timeout that the cluster detects first is sent to Sentry if it makes the execution a dead letter."""
 
 import asyncio
 from typing import Any
@@ -31,7 +31,7 @@ async def test_timeouts_of_running_and_waiting_executions(
 
     handlers.add("hang", hang, process=False, inline=False)
     link: Any = Mock(started_after_s=60)
-    pool = RunnerPool(concurrency=2, processes=1, watcher=link)
+    pool = RunnerPool(concurrency=2, processes=1, listener=link)
     session = Session(
         worker_pb2.Welcome(session=1, session_ttl_ms=10_000, heartbeat_interval_ms=1_000),
         opened_s=asyncio.get_running_loop().time(),

@@ -1,4 +1,4 @@
-"""SIGHUP never ends a worker, nor an execution."""
+"""SIGHUP never stops a worker or an execution."""
 
 from pathlib import Path
 

@@ -1,4 +1,7 @@
-"""Plain functions that follow each other in one runner behave like those that have a runner to themselves."""
+"""The fast path for consecutive handlers in threads behaves like the plain path.
+
+A *series* is a run of such handlers that one runner executes without resuming its asyncio task.
+"""
 
 import asyncio
 import contextvars
@@ -28,7 +31,7 @@ from tests.waiting import DEADLINE_S
 variable = contextvars.ContextVar("variable", default="clean")
 
 SLOTS = 3
-# Handlers with their payloads. A handler in a thread does each deed that its payload names.
+# Pairs of a handler name and a payload. The "thread" handler performs each action that its payload names.
 PLAIN = ("thread", b"")
 OTHERS = [
     *(("thread", deeds) for deeds in (b"print", b"progress", b"dedup", b"print progress fail", b"dedup snooze")),
@@ -39,7 +42,7 @@ OTHERS = [
 
 
 class Mix:
-    """A worker with every kind of handler, and the facts that it reports of each execution."""
+    """A worker with every kind of handler. `facts` collects everything that it reports, by execution id."""
 
     def __init__(self, cluster: ScriptedCluster) -> None:
         self.cluster = cluster
@@ -108,7 +111,7 @@ class Mix:
         for failure in (failure for fail in fails for failure in fail.failures):
             failure.started_ms = failure.ended_ms = 0
             facts[failure.execution_id].add(("failure", str(failure)))
-        # A slow attempt sends its progress more than once.
+        # A slow attempt sends its progress more than once, so the facts are a set.
         for note in (note for message in (*acks, *fails) for note in message.notes):
             parts = ("output", note.output), ("progress", note.progress.value)
             facts[note.execution_id].update(part for part in parts if part[1])
@@ -117,7 +120,11 @@ class Mix:
 
 
 async def facts_of_mix(seed: int) -> dict[int, set[tuple[object, ...]]]:
-    """Runs three blocks. Held slots fix the executions that a cancel and the drain find unbegun."""
+    """Runs three blocks of shuffled work, and returns the reported facts.
+
+    "hold" handlers occupy all slots at known points, so the cancel and the drain find the same unstarted executions in
+    every run.
+    """
     rng = random.Random(seed)
     async with ScriptedCluster(ttl_ms=600_000, heartbeat_ms=100_000) as cluster:
 
@@ -154,7 +161,7 @@ async def facts_of_mix(seed: int) -> dict[int, set[tuple[object, ...]]]:
 async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # A slow machine must not make the worker give executions back.
+    # A slow machine must not make the worker release executions.
     monkeypatch.setattr(link, "_MAX_WAIT_S", math.inf)
     monkeypatch.setattr(stalls, "_STALL_CHECKS", math.inf)
     go_on, went_on = RunnerPool._continue_in_thread, []
@@ -211,7 +218,7 @@ async def test_each_of_many_mixed_executions_runs_once_in_a_clean_context_and_ge
             for pair in zip(lease.execution_ids, map(int, lease.results), strict=True)
         ]
         failing = {entry.id for entry, name in zip(entries, drawn, strict=True) if name in ("raises", "unfit")}
-        # A worker sends a message again if its confirmation is late.
+        # Compare as sets, because a worker resends a message whose confirmation is late.
         assert set(acked) == {(entry.id, entry.id) for entry in entries if entry.id not in failing}
         assert {one.execution_id for fail in cluster.all_messages("fail") for one in fail.failures} == failing
 

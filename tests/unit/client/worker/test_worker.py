@@ -1,4 +1,4 @@
-"""A worker runs what it is given, within its bounds, and reports it in batches."""
+"""A worker runs its leased executions within its concurrency limit, and reports the results in batches."""
 
 import asyncio
 import threading
@@ -149,7 +149,7 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
         async with serving(worker):
             entries = cluster.add("slow", 50)
             await cluster.until(lambda: running == 4)
-            # Slow handlers prefetch nothing: the rest is left for other workers.
+            # A worker with slow handlers prefetches nothing, so the rest stays available to other workers.
             assert sum(entry.state == "LEASED" for entry in entries) <= 8
             gate.set()
             thread_gate.set()
@@ -180,7 +180,7 @@ async def test_work_that_waits_behind_slow_handlers_is_given_back(monkeypatch: p
 
 
 async def test_what_was_asked_for_before_handlers_became_slow_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Slots come free all the time, but not soon enough for what waits at the end."""
+    """Slots keep becoming free, but too slowly for the executions at the end of the block."""
     monkeypatch.setattr(link, "_MAX_WAIT_S", 0.4)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
@@ -348,7 +348,7 @@ async def test_a_run_timeout_ends_the_handler_and_fails_the_attempt() -> None:
         ("queues", "default"),
         ("grace", "30"),
         ("concurrency", 0),
-        ("concurrency", 2.0),  # os.cpu_count() / 2, say
+        ("concurrency", 2.0),  # For example os.cpu_count() / 2.
         ("processes", -1),
         ("prefetch_limit", "9"),
         ("name", 5),
@@ -367,7 +367,7 @@ async def test_settings_that_cannot_be_right_are_refused_by_name(field: str, val
 
 def test_a_script_whose_worker_has_no_handlers_takes_no_work() -> None:
     worker = Worker(["127.0.0.1:1"])
-    # It would serve for ever.
+    # Without this, a missing check would make the worker serve forever.
     worker.stop()
     with pytest.raises(RuntimeError, match="has no handlers"):
         worker.run()
@@ -415,7 +415,7 @@ async def test_handlers_are_checked_when_they_are_registered() -> None:
             worker.handler(name, process=process)(function)
         assert refused.value.field == field
     with pytest.raises(InvalidField, match="is not a valid handler name"):
-        # Without a name and parentheses.
+        # This is what `@worker.handler` without parentheses does.
         worker.handler(taken)  # type: ignore[arg-type]
     assert worker.handler_names == ("taken",)
 
@@ -429,7 +429,7 @@ async def test_a_worker_that_the_cluster_refuses_says_why() -> None:
 
 
 class Panic(BaseException):
-    """As some libraries raise it."""
+    """An exception outside the Exception hierarchy, as some libraries raise."""
 
 
 async def test_whatever_a_handler_raises_is_its_failure_and_costs_no_slot() -> None:

@@ -1,4 +1,4 @@
-"""Handlers that block the worker's event loop, or never end: what others suffer from that, and what is said of it."""
+"""How a worker protects other handlers from, and reports, a handler that blocks the event loop or never ends."""
 
 import asyncio
 import logging
@@ -19,7 +19,7 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
     async with ScriptedCluster(ttl_ms=1_000) as cluster:
         worker = Worker(cluster.addresses)
         threads: list[Context] = []
-        told: list[bool] = []
+        was_stopped: list[bool] = []
 
         @worker.handler("in-thread")
         def in_thread(context: Context, _payload: bytes) -> None:
@@ -28,7 +28,7 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
 
         @worker.handler("blocks")
         async def blocks(_context: Context, _payload: bytes) -> None:
-            told.append(threads[0].cancelled.wait(DEADLINE_S))
+            was_stopped.append(threads[0].cancelled.wait(DEADLINE_S))
             if not survives:
                 cluster.expire()
 
@@ -37,9 +37,9 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
             await cluster.until(lambda: threads)
             (blocker,) = cluster.add("blocks")
             await cluster.until(lambda: blocker.state in ("SUCCEEDED", "FAILED"))
-            assert told == [True]
+            assert was_stopped == [True]
             assert threads[0].stop_reason is StopReason.LEASE_LOST
-            # What it held is not held any more, whether the session has survived or not.
+            # The stopped execution is leased again, whether or not the session has survived.
             await cluster.until(lambda: len(threads) == 2)
             assert threads[1].execution_id == other.id
             worker.stop()
@@ -49,7 +49,7 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
         else:
             (error,) = blocker.errors
             assert "blocked its worker's event loop" in error
-            assert "told.append(threads[0].cancelled.wait(DEADLINE_S))" in error
+            assert "was_stopped.append(threads[0].cancelled.wait(DEADLINE_S))" in error
         (line,) = (
             record.getMessage()
             for record in caplog.records

@@ -1,4 +1,4 @@
-"""A worker that is told that a caller has cancelled an execution stops its handler, and says how that ended."""
+"""When a caller cancels an execution, the worker stops its handler and reports the outcome."""
 
 import asyncio
 import threading
@@ -14,7 +14,7 @@ REQUESTED = worker_pb2.CANCEL_REASON_REQUESTED
 
 
 def tell(cluster: ScriptedCluster, entry: Entry, reason: worker_pb2.CancelReason = REQUESTED) -> None:
-    """Tells the worker, as a node does once the request is on a quorum's disks."""
+    """Sends CancelExecution to the worker, as a node does once the request is committed."""
     cancel = worker_pb2.CancelExecution(execution_id=entry.id, token=entry.token, reason=reason)
     cluster.connections[0].send(cancel_execution=cancel)
 
@@ -33,7 +33,7 @@ async def test_a_coroutine_is_cancelled_and_its_end_reported() -> None:
             (entry,) = cluster.add("wait")
             await cluster.until(lambda: contexts)
             tell(cluster, entry)
-            # The cluster, not this script, makes CANCELLED of a failure after a request.
+            # A real cluster would record this failure as CANCELLED. The scripted cluster does not.
             await cluster.until(lambda: entry.state == "FAILED")
             await cluster.until(lambda: cluster.held_tokens == [])
         assert contexts[0].stop_reason is StopReason.CANCELLED
@@ -60,7 +60,7 @@ async def test_a_handler_that_returns_all_the_same_has_succeeded() -> None:
             await began.wait()
             tell(cluster, entry)
             await cluster.until(lambda: entry.state == "SUCCEEDED")
-            # Its slot is free again.
+            # The slot is free again.
             (other,) = cluster.add("tidy")
             began.clear()
             await began.wait()

@@ -1,4 +1,4 @@
-"""A worker asks only for work that it can run, and can begin soon."""
+"""A worker requests only executions that it has handlers for and can start soon."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -12,7 +12,7 @@ from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
 class Scene:
-    """A worker with one slot. Its handler "long" ends when a test lets it."""
+    """A worker with one slot. Its handler "long" returns when a test releases `may_end`."""
 
     def __init__(self, cluster: ScriptedCluster) -> None:
         self.cluster = cluster
@@ -32,8 +32,8 @@ class Scene:
 
     @property
     def stall_looks(self) -> int:
-        """The looks in a row that found the worker stalled."""
-        return self.worker._link._stalls._looks
+        """The number of consecutive checks that found the worker stalled."""
+        return self.worker._link._stalls._checks
 
     async def burst(self) -> None:
         entries = self.cluster.add("short", 200)

@@ -1,4 +1,4 @@
-"""A worker that is told to stop lets its handlers end, reports what they did and says goodbye."""
+"""A draining worker lets its handlers finish, reports their results and ends its session with Goodbye."""
 
 import asyncio
 import os
@@ -36,7 +36,7 @@ async def test_it_waits_for_running_handlers_gives_back_the_rest_and_says_goodby
             await cluster.until(lambda: len(begun) == 2)
             worker.stop()
             await cluster.until(lambda: len(cluster.released) == 4)
-            # What arrives now is given back at once.
+            # A lease that arrives during the drain is released immediately.
             late = cluster.add("wait", 2)
             cluster.lease_to(cluster.connections[0], late)
             await cluster.until(lambda: len(cluster.released) == 6)

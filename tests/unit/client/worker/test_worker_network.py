@@ -57,18 +57,18 @@ async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: 
         assert cluster.sessions == {1}
 
 
-@pytest.mark.parametrize("limit", ["session", "time to leave"])
+@pytest.mark.parametrize("limit", ["session", "half-close timeout"])
 async def test_a_node_that_hangs_while_it_goes_away_is_given_up(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(session, "_AT_RISK_FRACTION", 0.01 if limit == "session" else 100)
     monkeypatch.setattr(streams, "_HALF_CLOSE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
-    # A load balancer would answer the pings.
+    # Disable the ping timeout, because a load balancer would respond to pings for the hung node.
     options = dict(channels.CHANNEL_OPTIONS) | {"grpc.http2.ping_timeout_ms": 3_600_000}
     monkeypatch.setattr(channels, "CHANNEL_OPTIONS", tuple(options.items()))
     half_close = streams.NodeStream.half_close
 
     def hang_and_leave(stream: streams.NodeStream) -> None:
         proxy.forget()
-        # The write of this message waits for the node's flow control.
+        # This message is so large that its write blocks on flow control.
         stream.send(WorkerMessage(ack={"leases": [{"results": [bytes(16 << 20)]}]}))
         half_close(stream)
 

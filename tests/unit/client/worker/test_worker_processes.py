@@ -1,4 +1,4 @@
-"""Handlers in processes: isolated from the worker, killed when their lease is lost."""
+"""Handlers in processes are isolated from the worker, and are killed when their lease is lost."""
 
 import asyncio
 import os
@@ -30,13 +30,13 @@ def exists(pid: int) -> bool:
 
 
 def context() -> Context:
-    """Of an execution that no cluster knows."""
+    """Returns the context of a made-up execution."""
     batch = worker_pb2.LeaseBatch(execution_ids=[1], job_ids=[1], scheduled_for_ms=[0], kinds=[worker_pb2.JobKind()])
     return Context(Block(batch, received_ms=0), 0, 0)
 
 
 def has_ended(pid: int) -> bool:
-    """Also of one that nobody has waited for: where tests run, there may be no init that does."""
+    """Whether the process has exited. A zombie counts, because the test environment may have no init to reap it."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
     except FileNotFoundError:
@@ -44,7 +44,7 @@ def has_ended(pid: int) -> bool:
 
 
 def mixed_worker(cluster: ScriptedCluster) -> Worker:
-    """One process, and slots for more than that."""
+    """Returns a worker with one process but many slots, and both a process handler and an async handler."""
     worker = Worker(cluster.addresses, processes=1, grace=timedelta(0))
     worker.handler("hang", process=True)(handlers.write_pid_and_hang)
 
@@ -137,7 +137,7 @@ async def test_a_process_that_leaves_a_child_behind_has_ended_all_the_same() -> 
         worker.handler("fork", process=True)(handlers.fork_and_die)
         async with serving(worker):
             (entry,) = cluster.add("fork")
-            # Sooner than the child ends.
+            # The failure must be reported long before the forked child exits.
             await cluster.until(lambda: entry.state == "FAILED")
         assert entry.errors == ["the handler's process ended with exit code 4"]
 
@@ -154,9 +154,9 @@ async def test_what_waits_for_a_process_has_not_begun_and_is_given_back(
             entries = cluster.add("hang", 4, payload=str(tmp_path).encode(), run_timeout_ms=60_000)
             cluster.lease_to(connection, entries)
             cancel(connection, entries[1], worker_pb2.CANCEL_REASON_REQUESTED, question=1)
-            await cluster.until(lambda: cluster.answers)
-            assert not cluster.answers[0].begun
-            # Whoever needs no process does not wait for one.
+            await cluster.until(lambda: cluster.cancel_answers)
+            assert not cluster.cancel_answers[0].begun
+            # A handler that needs no process does not wait behind those that do.
             (quick,) = cluster.add("quick")
             cluster.lease_to(connection, [quick])
             await cluster.until(lambda: quick.state == "SUCCEEDED")
@@ -200,7 +200,7 @@ async def test_a_worker_with_nothing_but_processes_asks_for_as_much_as_they_can_
 
 
 async def test_a_script_that_runs_its_worker_unguarded_has_working_processes_too() -> None:
-    """Each process imports the script anew."""
+    """Each handler process imports the script again."""
     async with ScriptedCluster() as cluster:
         script = Path(__file__).with_name("script_without_guard.py")
         worker = await asyncio.create_subprocess_exec(sys.executable, str(script), *cluster.addresses)
@@ -245,7 +245,7 @@ async def test_a_process_that_is_killed_just_after_it_answered_is_not_used_again
     first = asyncio.create_task(processes.run(handlers.return_upstreams, stopped))
     marker = asyncio.create_task(threads.run(thread_is_free.set))
     await asyncio.sleep(0)
-    # The answer is here, and the loop has yet to see it.
+    # The thread has received the outcome, but the event loop has not processed it yet.
     assert thread_is_free.wait(DEADLINE_S)
     processes.kill(stopped)
     pid = await first

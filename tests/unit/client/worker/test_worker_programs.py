@@ -1,4 +1,4 @@
-"""A worker as a whole program: its records, logs and output are the same for coroutines, threads and processes."""
+"""Whole worker programs: failure reports, logs and output are the same for coroutines, threads and processes."""
 
 import json
 import shutil
@@ -13,7 +13,7 @@ from tests.unit.client.programs import SCRIPT, WORKER_COMMAND, program
 from tests.unit.client.scripted_cluster import ScriptedCluster
 
 KINDS = ("coroutine", "task", "to_thread", "thread", "process")
-# Follows the definition of `work`.
+# This source is appended to a definition of `work`, and registers it in every mode.
 EVERY_KIND = """
         import asyncio
         from raftsched.client import Worker
@@ -163,7 +163,7 @@ async def test_a_containers_first_process_reaps_orphans_and_steals_no_exit_code(
         entries = cluster.add("coroutine") + cluster.add("thread")
         await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
         (first,) = psutil.Process(worker.process.pid).children()
-        # The thread's own command remains.
+        # Only the subprocess that the thread handler started is left unreaped.
         await cluster.until(lambda: len(first.children()) == 1)
         cluster.add("thread", payload=b"report")
         await cluster.until(lambda: worker.out)

@@ -1,4 +1,4 @@
-"""A worker keeps its leases through the loss of nodes, and stops in time when it cannot keep them."""
+"""A worker keeps its leases through the loss of nodes, and stops its handlers in time when its session may expire."""
 
 import asyncio
 import time
@@ -71,13 +71,13 @@ async def test_what_is_given_back_while_no_node_is_connected_is_free_once_one_is
             entries = cluster.add("wait", 4)
             cluster.lease_to(connection, entries)
             ask(connection, entries[1], 1)
-            await cluster.until(lambda: cluster.answers)
+            await cluster.until(lambda: cluster.cancel_answers)
             await node.stop()
             monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
             await cluster.until(lambda: worker.stats.waiting == 0)
             await node.start()
             await cluster.until(lambda: set(cluster.released) == {entry.id for entry in entries[1:]})
-            # The block is still held: its first execution runs.
+            # The block's token is still listed in heartbeats, because its first execution is running.
             assert entries[0].state == "LEASED"
             gate.set()
 
@@ -127,7 +127,7 @@ async def test_a_result_that_came_too_late_is_dropped_and_counted(caplog: pytest
             entry.token += 1
             gate.set()
             await cluster.until(lambda: worker.stats.stale == 1)
-            # It is not held any more.
+            # The worker no longer lists the lease.
             await cluster.until(lambda: cluster.held_tokens == [])
         assert (worker.stats.succeeded, worker.stats.confirmed) == (1, 0)
         assert any(getattr(record, "executions", None) == [entry.id] for record in caplog.records)
@@ -161,7 +161,7 @@ async def test_handlers_stop_before_a_session_that_cannot_be_renewed_may_end_and
                 await asyncio.Event().wait()
             except asyncio.CancelledError:
                 stopped.set()
-                # Nobody is told that it has "succeeded" after all.
+                # The handler now returns normally, but that success must not be reported.
 
         async with serving(worker):
             (entry,) = cluster.add("stubborn")
@@ -169,12 +169,12 @@ async def test_handlers_stop_before_a_session_that_cannot_be_renewed_may_end_and
             clock.now_s += 10
             await cluster.until(lambda: cluster.all_messages("heartbeat"))
             cluster.renewing = False
-            # The session lasts for half a second yet.
+            # The session now has half a second left.
             clock.now_s += 29.5
             await cluster.until(stopped.is_set)
             assert contexts[0].stop_reason is StopReason.LEASE_LOST
             assert contexts[0].cancelled.is_set()
-            # The session turns out to have survived: the lease is not listed, and so given back and leased anew.
+            # The session has survived. Heartbeats omit the lease, so the cluster takes it back and leases it again.
             cluster.renewing = True
             await cluster.until(lambda: clock.goes_on() and len(contexts) == 2)
             assert contexts[1].execution_id == entry.id
@@ -242,8 +242,8 @@ async def test_asked_to_cancel_a_worker_drops_what_has_not_begun_and_keeps_what_
             for question, entry in enumerate(entries[:2], start=1):
                 ask(connection, entry, question)
             ask(connection, entries[1], 3)
-            await cluster.until(lambda: len(cluster.answers) == 3)
-            assert [(answer.question, answer.begun) for answer in cluster.answers] == [
+            await cluster.until(lambda: len(cluster.cancel_answers) == 3)
+            assert [(answer.question, answer.begun) for answer in cluster.cancel_answers] == [
                 (1, True),
                 (2, False),
                 (3, False),
@@ -265,8 +265,8 @@ async def test_what_was_refused_before_its_lease_arrived_does_not_begin() -> Non
             entries = cluster.add("wait", 2)
             entries[0].token = 7
             ask(connection, entries[0], 1)
-            await cluster.until(lambda: cluster.answers)
-            assert not cluster.answers[0].begun
+            await cluster.until(lambda: cluster.cancel_answers)
+            assert not cluster.cancel_answers[0].begun
             cluster.lease_to(connection, entries, token=7)
             await cluster.until(lambda: entries[1].state == "SUCCEEDED")
         assert [context.execution_id for context in contexts] == [entries[1].id]
@@ -298,7 +298,7 @@ async def test_a_node_that_is_going_away_is_left_and_the_others_go_on() -> None:
             await cluster.until(lambda: len(contexts) == 4)
             leaving.idle = True
             connection.send(drain=worker_pb2.Drain())
-            # The worker ends the stream itself.
+            # The worker closes the stream itself.
             await cluster.until(lambda: connection not in leaving.connections)
             gate.set()
             more = cluster.add("wait", 20)
@@ -312,16 +312,16 @@ async def test_a_node_that_goes_on_going_away_is_not_stormed() -> None:
         async with serving(Worker(cluster.addresses)):
             began_s = time.monotonic()
             await cluster.until(lambda: len(node.messages("hello")) == 4)
-            # Waits of at least 50, 100 and 200 ms.
+            # The three backoffs last at least 50, 100 and 200 ms.
             assert time.monotonic() - began_s > 0.35
             node.leaving = False
             await cluster.until(lambda: node.messages("credit"))
 
 
-@pytest.mark.parametrize("answers_after_s", [0.0, 0.25], ids=["at once", "after two intervals"])
-async def test_a_node_that_hangs_while_another_answers_is_connected_anew(answers_after_s: float) -> None:
+@pytest.mark.parametrize("responds_after_s", [0.0, 0.25], ids=["at once", "after two intervals"])
+async def test_a_node_that_hangs_while_another_answers_is_connected_anew(responds_after_s: float) -> None:
     async with ScriptedCluster(2, heartbeat_ms=100) as cluster:
-        cluster.nodes[1].renews_after_s = answers_after_s
+        cluster.nodes[1].renews_after_s = responds_after_s
         async with serving(Worker(cluster.addresses)):
             await cluster.until(lambda: len(cluster.connections) == 2)
             hanging = cluster.nodes[0]
@@ -339,7 +339,7 @@ def ask(
     question: int,
     reason: worker_pb2.CancelReason = worker_pb2.CANCEL_REASON_REQUESTED,
 ) -> None:
-    """Asks the worker to drop the execution; without a question, tells it to."""
+    """Sends CancelExecution. A non-zero `question` only asks whether the handler has started; 0 orders it to stop."""
     cancel = worker_pb2.CancelExecution(execution_id=entry.id, token=entry.token, question=question, reason=reason)
     connection.send(cancel_execution=cancel)
 
@@ -380,6 +380,6 @@ async def test_a_worker_goes_over_to_the_cluster_that_replaced_its_own(
             (entry,) = cluster.add("wait")
             await cluster.until(lambda: entry.state == "SUCCEEDED")
         sessions = [(hello.cluster_id, hello.session) for hello in node.messages("hello")]
-        # As long as it may hold leases it stays with its own.
+        # The worker keeps naming the old cluster for as long as it may still have leases there.
         assert sessions[0] == sessions[-1] == ("", 0)
         assert set(sessions[1:-1]) == {("old", 1)}
