@@ -8,7 +8,7 @@ from raftsched.client.worker import ack_buffer, link, loop_watch, runners, sessi
 
 
 @pytest.fixture(autouse=True)
-def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps workers from releasing executions that wait for a slot or a process, however slow this machine is."""
     monkeypatch.setattr(link, "_MAX_WAIT_S", 60.0)
     monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 60.0)
@@ -25,7 +25,7 @@ class WorkerClock:
     def monotonic(self) -> float:
         return self.now_s
 
-    def goes_on(self) -> bool:
+    def advance(self) -> bool:
         """Advances the clock by 20 ms and returns True, for use inside a polled condition."""
         self.now_s += 0.02
         return True

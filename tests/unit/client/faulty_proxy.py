@@ -48,23 +48,25 @@ class FaultyProxy:
 
         self.connections += 1
         self.open_connections += 1
-        self._tasks.append(asyncio.create_task(self._carry(self.connections, reader, writer)))
+        self._tasks.append(asyncio.create_task(self._serve_connection(self.connections, reader, writer)))
         self._tasks[-1].add_done_callback(ended)
 
-    async def _carry(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await asyncio.sleep(self._connect_s)
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._port)
-        answers = asyncio.create_task(self._pump(number, far_reader, writer, math.inf))
-        self._tasks.append(answers)
+        responses = asyncio.create_task(self._forward(number, far_reader, writer, math.inf))
+        self._tasks.append(responses)
         try:
-            await self._pump(number, reader, far_writer, self._cut_after_bytes)
+            await self._forward(number, reader, far_writer, self._cut_after_bytes)
         finally:
-            answers.cancel()
+            responses.cancel()
             far_writer.transport.abort()
 
-    async def _pump(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, room: float) -> None:
+    async def _forward(
+        self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, remaining_bytes: float
+    ) -> None:
         with contextlib.suppress(ConnectionError):
-            while (data := await reader.read(CHUNK_BYTES)) and (room := room - len(data)) >= 0:
+            while (data := await reader.read(CHUNK_BYTES)) and (remaining_bytes := remaining_bytes - len(data)) >= 0:
                 if number > self._forgotten:
                     writer.write(data)
                     await writer.drain()

@@ -108,7 +108,7 @@ def raise_unpicklable(_context: Context) -> None:
     raise NeedsTwo(1, 2)
 
 
-def talk_and_end(context: Context, payload: bytes) -> None:
+def print_and_finish(context: Context, payload: bytes) -> None:
     """Prints, logs and reports progress. The payload selects the outcome: "crash", "fail" or success."""
     print("printed by", context.execution_id)
     logging.getLogger("shop").warning("logged by %d", context.execution_id)
@@ -123,7 +123,7 @@ _next_began = threading.Event()
 _left_behind: list[threading.Thread] = []
 
 
-def leave_a_talker_behind(context: Context, _payload: bytes) -> None:
+def leak_a_printing_thread(context: Context, _payload: bytes) -> None:
     """The first call starts a thread that prints and logs during the second call."""
     if _left_behind:
         _next_began.set()
@@ -133,7 +133,7 @@ def leave_a_talker_behind(context: Context, _payload: bytes) -> None:
 
     def talk() -> None:
         _next_began.wait()
-        talk_and_end(context, b"")
+        print_and_finish(context, b"")
 
     _left_behind.append(threading.Thread(target=contextvars.copy_context().run, args=(talk,)))
     _left_behind[0].start()

@@ -256,13 +256,13 @@ class ScriptedCluster:
         elif kind == "heartbeat":
             self.held_tokens = list(message.held_tokens)
             if self.renewing:
-                self._take_back_what_is_not_held(connection.session, self.held_tokens)
+                self._requeue_unlisted(connection.session, self.held_tokens)
                 renewed = worker_pb2.ServerMessage(renewed=worker_pb2.Renewed(sequence=message.sequence))
                 loop = asyncio.get_running_loop()
                 loop.call_later(connection.node.renews_after_s, connection.outgoing.put_nowait, renewed)
         elif kind == "ack":
             pairs = [(lease.token, execution) for lease in message.leases for execution in lease.execution_ids]
-            self._settle(connection, message.sequence, [(token, execution, "SUCCEEDED") for token, execution in pairs])
+            self._confirm(connection, message.sequence, [(token, execution, "SUCCEEDED") for token, execution in pairs])
         elif kind == "fail":
             for failure in message.failures:
                 self.entries[failure.execution_id].errors.append(failure.error)
@@ -270,21 +270,21 @@ class ScriptedCluster:
                 (failure.token, failure.execution_id, "DEAD_LETTER" if failure.permanent else "FAILED")
                 for failure in message.failures
             ]
-            self._settle(connection, message.sequence, items)
+            self._confirm(connection, message.sequence, items)
         elif kind == "started":
             for lease in message.leases:
                 for execution in lease.execution_ids:
                     self.entries[execution].started = True
         elif kind == "release":
             for lease in message.leases:
-                self._give_back(entry for entry in self._held(lease.execution_ids) if entry.token == lease.token)
+                self._requeue(entry for entry in self._entries_of(lease.execution_ids) if entry.token == lease.token)
                 self.released.extend(lease.execution_ids)
         elif kind == "cancel_answer":
             self.cancel_answers.append(message)
         elif kind == "goodbye":
             self.sessions.discard(connection.session)
             self._forget(connection)
-            self._give_back(entry for entry in self.entries.values() if entry.session == connection.session)
+            self._requeue(entry for entry in self.entries.values() if entry.session == connection.session)
             connection.end()
 
     def expire(self) -> None:
@@ -294,7 +294,7 @@ class ScriptedCluster:
             connection.send(session_lost=worker_pb2.SessionLost(reason="expired"))
             connection.end()
             self._forget(connection)
-        self._give_back(self.entries.values())
+        self._requeue(self.entries.values())
 
     def states(self, entries: Iterable[Entry]) -> set[str]:
         return {entry.state for entry in entries}
@@ -335,7 +335,7 @@ class ScriptedCluster:
         if connection.node.leaving:
             connection.send(drain=worker_pb2.Drain())
 
-    def _settle(self, connection: Connection, sequence: int, items: list[tuple[int, int, str]]) -> None:
+    def _confirm(self, connection: Connection, sequence: int, items: list[tuple[int, int, str]]) -> None:
         if connection.node.without_quorum:
             connection.send(confirm=worker_pb2.Confirm(sequence=sequence, retry=True))
             return
@@ -351,17 +351,17 @@ class ScriptedCluster:
     def _forget(self, connection: Connection) -> None:
         connection.node.connections.remove(connection)
 
-    def _take_back_what_is_not_held(self, session: int, tokens: list[int]) -> None:
+    def _requeue_unlisted(self, session: int, tokens: list[int]) -> None:
         held = set(tokens)
         leased = [entry for entry in self.entries.values() if entry.session == session]
         for entry in leased:
             entry.unlisted = 0 if entry.token in held else entry.unlisted + 1
-        self._give_back(entry for entry in leased if entry.unlisted >= UNLISTED_HEARTBEATS)
+        self._requeue(entry for entry in leased if entry.unlisted >= UNLISTED_HEARTBEATS)
 
-    def _held(self, executions: Iterable[int]) -> list[Entry]:
+    def _entries_of(self, executions: Iterable[int]) -> list[Entry]:
         return [self.entries[execution] for execution in executions]
 
-    def _give_back(self, entries: Iterable[Entry]) -> None:
+    def _requeue(self, entries: Iterable[Entry]) -> None:
         for entry in entries:
             if entry.state == "LEASED":
                 entry.state, entry.session, entry.token = "PENDING", 0, 0

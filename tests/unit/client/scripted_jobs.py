@@ -118,18 +118,18 @@ class JobsNode(
         return cluster_pb2.GetStatusResponse(node=self.node, leader=3, health=cluster_pb2.NODE_HEALTH_SERVING)
 
 
-def refusal(code: grpc.StatusCode, reason: str, **told: str) -> Any:
+def refusal(code: grpc.StatusCode, reason: str, **details: str) -> Any:
     """Returns a script step that fails the call with error details like a real node's."""
 
     async def refuse(context: Any) -> None:
-        await context.abort_with_status(rpc_status.to_status(_status(code, reason, **told)))
+        await context.abort_with_status(rpc_status.to_status(_status(code, reason, **details)))
 
     return refuse
 
 
-def create_error(code: grpc.StatusCode, reason: str, **told: str) -> job_pb2.CreateError:
+def create_error(code: grpc.StatusCode, reason: str, **details: str) -> job_pb2.CreateError:
     """Returns the error for one create within a bulk call."""
-    return job_pb2.CreateError.FromString(_status(code, reason, **told).SerializeToString())
+    return job_pb2.CreateError.FromString(_status(code, reason, **details).SerializeToString())
 
 
 def _status(

@@ -72,7 +72,7 @@ async def start(client: Client, handler: str, queue: str, payload: Any = None) -
     return (await client.create(handler, run_at=datetime.now(UTC), queue=queue, payload=payload, retry=AT_ONCE)).id
 
 
-async def test_a_run_after_one_that_completed_finds_its_result(node: str) -> None:
+async def test_a_later_run_gets_the_result_of_a_completed_key(node: str) -> None:
     charged: list[str] = []
     found: list[bytes] = []
 
@@ -114,7 +114,7 @@ async def test_a_result_may_be_whatever_a_handler_may_return(node: str, result: 
 
 
 @pytest.mark.parametrize("result", [b"x" * 70_000, {1, 2}], ids=["too large", "no JSON"])
-async def test_what_was_done_is_not_done_again_though_its_result_cannot_be_kept(node: str, result: object) -> None:
+async def test_a_key_is_completed_even_if_its_result_cannot_be_stored(node: str, result: object) -> None:
     charged: list[int] = []
     later: list[bytes] = []
 
@@ -138,7 +138,7 @@ async def test_what_was_done_is_not_done_again_though_its_result_cannot_be_kept(
 
 
 async def test_a_key_is_completed_though_its_handler_is_stopped_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked, answered = asyncio.Event(), asyncio.Event()
+    asked, may_respond = asyncio.Event(), asyncio.Event()
     completed: list[str] = []
 
     async def claim(*_: object, **_more: object) -> KeyClaim:
@@ -146,7 +146,7 @@ async def test_a_key_is_completed_though_its_handler_is_stopped_meanwhile(monkey
 
     async def complete(_client: Client, key: str, **_more: object) -> None:
         asked.set()
-        await answered.wait()
+        await may_respond.wait()
         completed.append(key)
 
     monkeypatch.setattr(Client, "claim_key", claim)
@@ -164,14 +164,14 @@ async def test_a_key_is_completed_though_its_handler_is_stopped_meanwhile(monkey
         for _ in range(cancels):
             handler.cancel()
             await asyncio.sleep(0)
-        answered.set()
+        may_respond.set()
         with pytest.raises(asyncio.CancelledError):
             await handler
         assert completed == expected
-        answered.clear()
+        may_respond.clear()
 
 
-async def test_an_error_inside_leaves_the_key_to_the_next_run(node: str) -> None:
+async def test_after_an_error_in_the_block_the_next_run_claims_the_key(node: str) -> None:
     attempts: list[int] = []
 
     def charge(context: Context, _payload: bytes) -> None:
@@ -186,7 +186,7 @@ async def test_an_error_inside_leaves_the_key_to_the_next_run(node: str) -> None
     assert (done.state, attempts) == (ExecutionState.SUCCEEDED, [1, 2])
 
 
-async def test_a_run_that_finds_another_at_work_is_put_off(node: str) -> None:
+async def test_a_run_that_finds_its_key_claimed_is_snoozed(node: str) -> None:
     busy: list[str] = []
     meet = asyncio.Event()
 
@@ -207,13 +207,13 @@ async def test_a_run_that_finds_another_at_work_is_put_off(node: str) -> None:
         first = await start(client, "charge", "busy", "first")
         await finished(client, first)
         second = [job async for job in client.list(handler="charge", queue="busy")][-1]
-        put_off = await finished(client, second.id, ExecutionState.SNOOZED)
+        snoozed = await finished(client, second.id, ExecutionState.SNOOZED)
     assert busy == ["shared"]
-    assert put_off.attempts[0].outcome is AttemptOutcome.SNOOZED
-    assert "another run has claimed the key 'shared'" in put_off.attempts[0].error
+    assert snoozed.attempts[0].outcome is AttemptOutcome.SNOOZED
+    assert "another run has claimed the key 'shared'" in snoozed.attempts[0].error
 
 
-async def test_keys_are_claimed_by_hand_too_and_only_under_a_lease(node: str) -> None:
+async def test_claim_key_works_directly_but_only_under_a_valid_lease(node: str) -> None:
     seen: list[Context] = []
 
     def charge(context: Context, _payload: bytes) -> None:
@@ -233,7 +233,7 @@ async def test_keys_are_claimed_by_hand_too_and_only_under_a_lease(node: str) ->
             await client.claim_key("late", execution_id=seen[0].execution_id, token=seen[0].token)
 
 
-async def test_a_handler_on_the_event_loop_is_told_not_to_wait_there(node: str) -> None:
+async def test_a_blocking_dedup_on_the_event_loop_fails_with_advice(node: str) -> None:
     async def charge(context: Context, _payload: bytes) -> None:
         with context.dedup():
             pass

@@ -17,14 +17,14 @@ def context_of(**batch: Any) -> Context:
     return Context(Block(Block(leased, received_ms=0).single(0), received_ms=0), 0, 0)
 
 
-def test_the_bounds_are_those_of_the_cluster() -> None:
+def test_the_size_limits_match_the_clusters() -> None:
     assert notes.MAX_OUTPUT_BYTES == limits.OUTPUT_MAX_BYTES
     assert progress.MAX_VALUE_BYTES == limits.PROGRESS_MAX_BYTES
     assert progress.MAX_MESSAGE_LENGTH == limits.PROGRESS_MESSAGE_MAX_LENGTH
 
 
 @pytest.mark.parametrize("line", ["plain", "日本語", "\udcff", "x" * 20_000], ids=["ascii", "wide", "broken", "long"])
-def test_long_output_keeps_its_end_and_says_so(line: str) -> None:
+def test_long_output_keeps_its_end_under_a_truncation_notice(line: str) -> None:
     gathered = Notes()
     for number in range(2_000):
         gathered.write(f"{line} {number}\n")

@@ -23,12 +23,12 @@ class RateLimited(RetryAfter):
         self.delay = delay  # type: ignore[assignment]
 
 
-class Unspeakable(Exception):
+class BrokenStr(Exception):
     def __str__(self) -> str:
         raise RuntimeError("no words")
 
 
-async def test_a_failure_names_its_class_and_those_it_derives_from() -> None:
+async def test_a_failure_names_its_class_and_base_classes() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 
@@ -45,7 +45,7 @@ async def test_a_failure_names_its_class_and_those_it_derives_from() -> None:
         assert (failure.retry_after_ms, failure.snooze, failure.permanent) == (0, False, False)
 
 
-async def test_a_handler_says_when_to_try_again_and_when_it_is_not_yet_time() -> None:
+async def test_retry_after_and_snooze_report_their_delays() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 
@@ -77,7 +77,7 @@ async def test_a_handler_says_when_to_try_again_and_when_it_is_not_yet_time() ->
 
 
 @pytest.mark.parametrize("delay", [-1.0, timedelta(days=31)])
-def test_a_delay_that_the_cluster_does_not_take_is_refused_where_it_is_made(delay: float | timedelta) -> None:
+def test_the_constructors_reject_a_delay_out_of_range(delay: float | timedelta) -> None:
     with pytest.raises(ValueError, match="is not between"):
         RetryAfter(delay)
     with pytest.raises(ValueError, match="is not between"):
@@ -85,19 +85,19 @@ def test_a_delay_that_the_cluster_does_not_take_is_refused_where_it_is_made(dela
 
 
 @pytest.mark.parametrize("delay", [0, 0.0001, timedelta(0)])
-def test_no_delay_means_at_once_and_not_what_the_policy_says(delay: float | timedelta) -> None:
+def test_a_zero_delay_means_immediately_and_not_the_retry_policy(delay: float | timedelta) -> None:
     # HTTP servers do send "Retry-After: 0".
     assert report_of(RetryAfter(delay)).retry_after_ms == 1
     assert report_of(Snooze(delay)).retry_after_ms == 1
 
 
 @pytest.mark.parametrize("error", [RetryAfter(30), Snooze(0.25, "not before noon"), KeyBusy("k"), RateLimited(5.0)])
-def test_it_comes_out_of_another_process_as_it_was_raised(error: RetryAfter | Snooze) -> None:
+def test_the_exceptions_survive_pickling(error: RetryAfter | Snooze) -> None:
     came = pickle.loads(pickle.dumps(error))
     assert (type(came), str(came), vars(came)) == (type(error), str(error), vars(error))
 
 
-def test_a_class_of_a_deep_hierarchy_is_told_within_bounds() -> None:
+def test_the_class_names_of_a_deep_hierarchy_are_truncated() -> None:
     kind: type[Exception] = Exception
     for number in range(30):
         kind = type("E" * 300 + str(number), (kind,), {})
@@ -107,11 +107,11 @@ def test_a_class_of_a_deep_hierarchy_is_told_within_bounds() -> None:
     assert report_of(kind("x")).classes == names
 
 
-async def test_a_failure_is_reported_whatever_its_class_its_text_and_the_log_do() -> None:
+async def test_a_failure_is_reported_even_if_the_exception_or_a_log_filter_is_broken() -> None:
     tree: list[object] = []
     for _ in range(100_000):
         tree = [tree]
-    errors = [RateLimited(5.0), RateLimited(1e9), Unspeakable(), ValueError("cannot be printed", tree), OSError("disk")]
+    errors = [RateLimited(5.0), RateLimited(1e9), BrokenStr(), ValueError("cannot be printed", tree), OSError("disk")]
 
     def refuse(record: logging.LogRecord) -> bool:
         if "disk" in record.getMessage():

@@ -153,7 +153,7 @@ async def test_a_stuck_thread_pool_does_not_keep_a_stopped_worker_alive(cluster,
         assert await started.exit_code() == 0
 
 
-async def test_a_worker_goes_on_when_nobody_reads_its_output(cluster, tmp_path):
+async def test_a_worker_continues_when_nobody_reads_its_output(cluster, tmp_path):
     source = """
         import os
         from raftsched.client import Worker
@@ -291,7 +291,7 @@ async def test_a_snooze_of_zero_is_no_failure(cluster, worker):
     assert (failure.snooze, failure.retry_after_ms, worker.stats.snoozed, worker.stats.failed) == (True, 1, 1, 0)
 
 
-async def test_a_handler_that_ignores_the_stop_is_given_back(cluster, worker, monkeypatch):
+async def test_the_execution_of_a_handler_that_ignores_the_stop_is_released(cluster, worker, monkeypatch):
     monkeypatch.setattr("raftsched.client.worker.link._CLEANUP_TIMEOUT_S", 0.0)
     release = threading.Event()
     worker.handler("deaf")(lambda _context: release.wait(2 * DEADLINE_S))

@@ -20,7 +20,7 @@ GRPC, CONSOLE = "OTLPSpanExporter", "ConsoleSpanExporter"
         ({"TRACES_EXPORTER": "none", "PROPAGATORS": "b3"}, [], "OTEL_PROPAGATORS does not apply"),
     ],
 )
-def test_a_variable_is_obeyed_or_named_in_a_warning(
+def test_a_variable_takes_effect_or_is_named_in_a_warning(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
     variables: dict[str, str],

@@ -38,7 +38,7 @@ async def in_thread(script: Callable[[SyncClient], T], node: JobsNode) -> T:
     return await asyncio.to_thread(run)
 
 
-async def test_calls_and_listings_block_until_they_are_answered() -> None:
+async def test_calls_and_listings_block_until_the_response_arrives() -> None:
     async with JobsNode() as node:
 
         def script(client: SyncClient) -> list[int]:
@@ -51,7 +51,7 @@ async def test_calls_and_listings_block_until_they_are_answered() -> None:
         assert await in_thread(script, node) == [1, 2, 5, 6, 7, 8]
 
 
-async def test_a_listing_gives_what_it_has_before_it_asks_for_more() -> None:
+async def test_a_listing_does_not_prefetch_pages() -> None:
     async with JobsNode() as node:
 
         def script(client: SyncClient) -> None:
@@ -65,7 +65,7 @@ async def test_a_listing_gives_what_it_has_before_it_asks_for_more() -> None:
         await in_thread(script, node)
 
 
-async def test_what_a_listing_gives_may_go_straight_into_another_call() -> None:
+async def test_a_listing_can_feed_another_call_of_the_same_client() -> None:
     async with JobsNode() as node:
 
         def script() -> None:
@@ -93,7 +93,7 @@ async def test_errors_are_raised_where_the_call_was_made() -> None:
         await in_thread(script, node)
 
 
-async def test_threads_may_share_one() -> None:
+async def test_threads_may_share_a_client() -> None:
     async with JobsNode() as node:
 
         def script(client: SyncClient) -> set[int]:
@@ -131,7 +131,7 @@ async def test_closing_ends_the_thread_and_calls_that_wait_and_refuses_new_ones(
     assert client_threads() == before
 
 
-def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closing_ends_a_call_that_is_backing_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 10 * DEADLINE_S)
     monkeypatch.setattr(channels, "_MAX_BACKOFF_S", 10 * DEADLINE_S)
     client = SyncClient(["127.0.0.1:1"], timeout_s=100 * DEADLINE_S)
@@ -153,7 +153,7 @@ def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyP
     ],
     ids=["not yet used", "connected", "in use by a thread"],
 )
-async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], expected: list[str]) -> None:
+async def test_after_a_fork_a_client_works_or_raises_forked_while_open(when: list[str], expected: list[str]) -> None:
     async with JobsNode() as node:
         script = Path(__file__).with_name("script_that_forks.py")
         process = await asyncio.create_subprocess_exec(
@@ -167,7 +167,7 @@ async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], expe
         assert output.decode().splitlines() == expected
 
 
-async def test_one_that_is_forgotten_unclosed_ends_its_thread_and_connections() -> None:
+async def test_a_garbage_collected_client_ends_its_thread_and_connections() -> None:
     async with JobsNode() as node:
         before = client_threads()
 
@@ -190,7 +190,7 @@ def test_bad_arguments_start_no_thread() -> None:
     assert client_threads() == before
 
 
-def test_what_help_tells_of_a_method_is_what_it_returns() -> None:
+def test_signatures_match_the_async_client_and_show_the_blocking_return_types() -> None:
     for name, method in inspect.getmembers(SyncClient, inspect.isfunction):
         of_async = getattr(Client, name, None)
         if name.startswith("_") or of_async is None or name == "close":

@@ -18,11 +18,11 @@ def enums_of_both() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("theirs", [*enums_of_both()], ids=lambda found: str(found.name))
-def test_the_client_knows_every_value_of_the_apis_enums(theirs: Any) -> None:
+def test_the_client_knows_every_value_of_the_apis_enums(api_enum: Any) -> None:
     """A missing member, such as a new skip reason, would be shown as UNSPECIFIED."""
-    prefix = theirs.values[0].name.removesuffix("UNSPECIFIED")
-    assert {value.name.removeprefix(prefix) for value in theirs.values} == set(getattr(client, theirs.name))
+    prefix = api_enum.values[0].name.removesuffix("UNSPECIFIED")
+    assert {value.name.removeprefix(prefix) for value in api_enum.values} == set(getattr(client, api_enum.name))
 
 
-def test_there_are_such_enums() -> None:
+def test_the_enum_comparison_is_not_vacuous() -> None:
     assert {"SkipReason", "JobState", "NodeHealth"} <= {found.name for found in enums_of_both()}

@@ -16,7 +16,7 @@ async def wrong_methods_and_requests(client: Client) -> None:
     client._pages(lambda stubs: stubs.jobs.GetJob, job_pb2.GetJobRequest(), False)  # type: ignore[type-var]
 
 
-async def wrong_fields_of_answers(client: Client) -> None:
+async def wrong_fields_of_responses(client: Client) -> None:
     read = await client._call(lambda stubs: stubs.jobs.GetJob, job_pb2.GetJobRequest())
     print(read.jobs)  # type: ignore[attr-defined]
     changed = await client._mutate(lambda stubs: stubs.jobs.PauseJob, job_pb2.PauseJobRequest())

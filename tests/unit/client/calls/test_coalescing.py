@@ -42,29 +42,29 @@ def names_of(request: Any) -> list[str]:
     return [one.job.name for one in requests]
 
 
-class Held:
+class BlockingStep:
     """A script step that blocks the call until the test releases it."""
 
     def __init__(self) -> None:
         self.begun = asyncio.Event()
-        self._let_go = asyncio.Event()
+        self._released = asyncio.Event()
 
     async def __call__(self, _context: Any) -> None:
         self.begun.set()
-        await self._let_go.wait()
+        await self._released.wait()
 
-    def let_go(self) -> None:
-        self._let_go.set()
+    def release(self) -> None:
+        self._released.set()
 
 
-async def test_one_alone_goes_as_a_call_of_its_own() -> None:
+async def test_a_lone_create_is_sent_as_a_single_call() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         for _ in range(3):
             await client.create("h", run_at=NOW)
         assert [type(request) for request in node.requests] == [job_pb2.CreateJobRequest] * 3
 
 
-async def test_those_that_are_asked_for_at_once_go_together_and_each_gets_its_own_answer() -> None:
+async def test_concurrent_creates_share_one_call_and_each_gets_its_own_response() -> None:
     names = [f"job-{number}" for number in range(50)]
     async with JobsNode() as node, Client([node.address]) as client:
         jobs = await create(client, *names)
@@ -75,39 +75,39 @@ async def test_those_that_are_asked_for_at_once_go_together_and_each_gets_its_ow
         assert node.requests[-1].read.min_index == 50
 
 
-async def test_what_is_asked_for_meanwhile_goes_when_a_call_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_queued_creates_are_sent_when_the_call_in_flight_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
-        held = Held()
-        node.script.append(held)
+        blocking = BlockingStep()
+        node.script.append(blocking)
         first = asyncio.create_task(create(client, "a"))
-        await held.begun.wait()
+        await blocking.begun.wait()
         others = [asyncio.create_task(create(client, name)) for name in "bcd"]
         await client.status()
         assert [names_of(request) for request in node.requests[:1]] == [["a"]]
-        held.let_go()
+        blocking.release()
         await asyncio.gather(first, *others)
         assert names_of(node.requests[-1]) == ["b", "c", "d"]
 
 
-async def test_a_call_that_hangs_holds_up_others_for_a_moment_only(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_call_delays_queued_creates_only_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 0.05)
     async with JobsNode() as node, Client([node.address]) as client:
-        held = [Held() for _ in range(coalescing.MAX_CALLS)]
-        node.script.extend(held)
+        blocking = [BlockingStep() for _ in range(coalescing.MAX_CALLS)]
+        node.script.extend(blocking)
         hanging = []
-        for step in held:
+        for step in blocking:
             hanging.append(asyncio.create_task(create(client, "a")))
             await step.begun.wait()
         assert isinstance((await create(client, "b"))[0], Job)
         assert not any(task.done() for task in hanging)
-        for step in held:
-            step.let_go()
+        for step in blocking:
+            step.release()
         await asyncio.gather(*hanging)
 
 
-async def test_an_error_reaches_the_one_whose_it_is_with_all_it_says() -> None:
+async def test_an_error_reaches_only_its_own_caller_with_all_details() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.refusals["b"] = create_error(
             grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN", message="taken", field="job.name", job_id="7"
@@ -121,7 +121,7 @@ async def test_an_error_reaches_the_one_whose_it_is_with_all_it_says() -> None:
         assert str(error) == "job.name: taken"
 
 
-async def test_what_may_succeed_elsewhere_is_asked_for_again_and_nothing_else() -> None:
+async def test_only_creates_with_a_retryable_error_are_retried() -> None:
     async with JobsNode() as first, JobsNode() as second:
         for node in (first, second):
             node.refusals["b"] = create_error(UNAVAILABLE, "OUTCOME_UNKNOWN")
@@ -133,7 +133,7 @@ async def test_what_may_succeed_elsewhere_is_asked_for_again_and_nothing_else() 
         assert {one.request_id for request in requests for one in request.requests if one.job.name == "b"} == {"key-b"}
 
 
-async def test_a_message_that_a_node_refuses_goes_to_the_next() -> None:
+async def test_a_bulk_call_fails_over_to_the_next_node() -> None:
     async with JobsNode() as first, JobsNode() as second:
         for node in (first, second):
             node.script.append(refusal(UNAVAILABLE, "NODE_DRAINING"))
@@ -143,7 +143,7 @@ async def test_a_message_that_a_node_refuses_goes_to_the_next() -> None:
 
 
 @pytest.mark.parametrize("max_wait_s", [0.0, 60.0])
-async def test_what_may_still_be_carried_out_is_not_said_to_be_impossible(
+async def test_a_timed_out_bulk_call_is_not_reported_as_a_definite_failure(
     max_wait_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # With 0, each create is retried singly after the bulk call fails. With 60, it has too little time left for that.
@@ -155,7 +155,7 @@ async def test_what_may_still_be_carried_out_is_not_said_to_be_impossible(
         assert [type(error) for error in errors] == [DeadlineExceeded] * 2
 
 
-async def test_full_disks_are_told_at_once() -> None:
+async def test_full_disks_are_reported_without_a_retry() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.append(refusal(FULL, "DISKS_NEARLY_FULL"))
         with pytest.raises(DisksNearlyFull):
@@ -167,7 +167,7 @@ async def test_full_disks_are_told_at_once() -> None:
         assert len(node.requests) == 2
 
 
-async def test_what_was_perhaps_accepted_before_the_disks_were_full_is_not_said_to_be_refused() -> None:
+async def test_full_disks_after_an_unknown_outcome_are_reported_as_an_unknown_outcome() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.extend([refusal(UNAVAILABLE, "OUTCOME_UNKNOWN"), refusal(FULL, "DISKS_NEARLY_FULL")])
         with pytest.raises(OutcomeUnknown):
@@ -178,7 +178,7 @@ async def test_what_was_perhaps_accepted_before_the_disks_were_full_is_not_said_
         assert isinstance(error, OutcomeUnknown)
 
 
-async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_after_the_timeout_each_caller_gets_its_own_error(monkeypatch: pytest.MonkeyPatch) -> None:
     # No create is retried singly after the bulk call fails.
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     async with JobsNode() as node:
@@ -194,25 +194,25 @@ async def test_when_the_time_is_over_each_has_an_error_of_its_own(monkeypatch: p
             assert all(isinstance(error, DeadlineExceeded) for error in await create(client, "a", "b"))
 
 
-async def test_one_who_gives_up_does_the_others_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_cancelled_create_does_not_affect_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node, Client([node.address]) as client:
-        held = Held()
-        node.script.append(held)
+        blocking = BlockingStep()
+        node.script.append(blocking)
         tasks = [asyncio.create_task(create(client, name)) for name in "abc"]
-        await held.begun.wait()
+        await blocking.begun.wait()
         waiting = [asyncio.create_task(create(client, name)) for name in "def"]
         await client.status()
         tasks[1].cancel()
         waiting[1].cancel()
-        held.let_go()
+        blocking.release()
         for task in (tasks[0], tasks[2], waiting[0], waiting[2]):
             assert isinstance((await task)[0], Job)
         assert names_of(node.requests[-1]) == ["d", "f"]
 
 
-async def test_nodes_that_do_not_know_of_it_get_single_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nodes_without_the_bulk_method_get_single_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     async def unknown(context: Any) -> None:
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
@@ -227,21 +227,21 @@ async def test_nodes_that_do_not_know_of_it_get_single_calls(monkeypatch: pytest
         assert type(node.requests[-1]) is job_pb2.BulkCreateJobsRequest
 
 
-async def test_a_message_refused_as_a_whole_leaves_each_its_own_call() -> None:
+async def test_a_rejected_bulk_call_falls_back_to_single_calls() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.append(refusal(grpc.StatusCode.INTERNAL, "INTERNAL"))
         assert all(isinstance(job, Job) for job in await create(client, "a", "b"))
 
 
-async def test_closing_ends_those_under_way_and_those_that_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closing_fails_in_flight_and_queued_creates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", 60.0)
     monkeypatch.setattr(coalescing, "MAX_CALLS", 1)
     async with JobsNode() as node:
-        held = Held()
-        node.script.append(held)
+        blocking = BlockingStep()
+        node.script.append(blocking)
         client = Client([node.address])
         tasks = [asyncio.create_task(create(client, "a", "b"))]
-        await held.begun.wait()
+        await blocking.begun.wait()
         tasks.append(asyncio.create_task(create(client, "c", "d")))
         tasks.append(asyncio.create_task(create(client, "e")))
         await client.status()
@@ -250,7 +250,7 @@ async def test_closing_ends_those_under_way_and_those_that_wait(monkeypatch: pyt
         errors = [error for task in tasks for error in await task]
         assert len(errors) == 7
         assert all(isinstance(error, ClientClosed) for error in errors)
-        held.let_go()
+        blocking.release()
 
 
 async def test_a_message_is_bounded_by_number_and_bytes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -44,7 +44,7 @@ async def status_when(client: Client, question: Callable[[ClusterStatus], bool])
     return await eventually(wanted, every_s=0.05)
 
 
-async def test_the_leader_removes_what_is_past_its_age(node: str) -> None:
+async def test_the_leader_removes_history_past_its_max_age(node: str) -> None:
     worker = Worker([node])
 
     @worker.handler("soon.over")
@@ -58,7 +58,7 @@ async def test_the_leader_removes_what_is_past_its_age(node: str) -> None:
             await client.get(job.id, linearizable=True)
 
 
-async def test_all_dead_letters_are_replayed_in_batches_and_repeating_it_starts_nothing_twice(node: str) -> None:
+async def test_all_dead_letters_are_replayed_in_batches_and_replay_is_idempotent(node: str) -> None:
     worker, works = Worker([node]), asyncio.Event()
     done: set[int] = set()
 

@@ -25,7 +25,7 @@ NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
         ({"run_at": NOW}, ["run_at"]),
     ],
 )
-def test_the_mask_names_what_is_given(changes: dict[str, Any], names: list[str]) -> None:
+def test_the_mask_names_exactly_the_given_settings(changes: dict[str, Any], names: list[str]) -> None:
     job, mask = job_changes(changes)
     assert mask == names
     assert job.WhichOneof("schedule") in (None, *(name.partition(".")[0] for name in names))
@@ -49,7 +49,7 @@ def test_values_arrive_as_they_would_with_a_new_job() -> None:
         ({"priority": "high"}, "priority"),
     ],
 )
-def test_what_is_no_setting_is_refused(changes: dict[str, Any], field: str) -> None:
+def test_an_unknown_or_invalid_setting_is_rejected(changes: dict[str, Any], field: str) -> None:
     with pytest.raises(InvalidField) as refused:
         job_changes(changes)
     assert refused.value.field == field

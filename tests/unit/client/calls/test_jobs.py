@@ -114,7 +114,7 @@ async def test_times_of_any_zone_become_utc_and_payloads_keep_their_kind() -> No
         ("name", JobSpec("h", run_at=NOW, name="")),
     ],
 )
-async def test_what_cannot_be_sent_is_refused_with_its_field(field: str, spec: JobSpec) -> None:
+async def test_an_invalid_spec_is_rejected_with_its_field(field: str, spec: JobSpec) -> None:
     async with Client(["127.0.0.1:1"]) as client:
         with pytest.raises(InvalidField) as refused:
             await client.create_spec(spec)
@@ -124,7 +124,7 @@ async def test_what_cannot_be_sent_is_refused_with_its_field(field: str, spec: J
         assert refused.value.field == f"jobs[1].{field}"
 
 
-async def test_a_value_of_another_kind_is_named_with_what_would_be_right() -> None:
+async def test_a_type_error_names_the_field_and_the_expected_type() -> None:
     async with Client(["127.0.0.1:1"]) as client:
         for call, field in (
             (client.get(1.5), "id"),  # type: ignore[arg-type]
@@ -149,13 +149,13 @@ def test_an_address_without_a_port_is_refused() -> None:
 
 
 @pytest.mark.parametrize("timeout_s", [float("nan"), -1.0, timedelta(seconds=5), None, "5"])
-def test_a_timeout_that_is_no_number_of_seconds_is_refused(timeout_s: Any) -> None:
+def test_a_timeout_that_is_not_a_number_of_seconds_is_rejected(timeout_s: Any) -> None:
     with pytest.raises(InvalidField) as refused:
         Client(["127.0.0.1:1"], timeout_s=timeout_s)
     assert refused.value.field == "timeout_s"
 
 
-async def test_a_mutation_is_repeated_with_the_same_request_id_until_a_node_carries_it_out() -> None:
+async def test_a_write_is_retried_with_the_same_request_id_until_a_node_applies_it() -> None:
     async with JobsNode() as first, JobsNode() as second:
         for node in (first, second):
             node.script.extend(
@@ -186,19 +186,19 @@ async def test_a_node_that_hangs_costs_one_attempt_not_the_whole_time(monkeypatc
         assert len(first.requests) + len(second.requests) == 3
 
 
-async def test_a_node_that_goes_on_hanging_is_asked_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_node_is_skipped_during_its_cooldown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
     monkeypatch.setattr(channels, "_COOLDOWN_S", channels._MAX_COOLDOWN_S)
-    async with JobsNode() as hanging, JobsNode() as well:
+    async with JobsNode() as hanging, JobsNode() as healthy:
         hanging.script.extend([hang] * 100)
-        async with Client([hanging.address, well.address]) as client:
+        async with Client([hanging.address, healthy.address]) as client:
             for _ in range(50):
                 await client.status()
         assert len(hanging.requests) == 1
-        assert len(well.requests) == 50
+        assert len(healthy.requests) == 50
 
 
-async def test_thousands_of_calls_without_an_answer_end_like_one() -> None:
+async def test_a_thousand_concurrent_timeouts_do_not_overflow_the_cooldown() -> None:
     async def silent(_request: object, **_options: float) -> None:
         raise DeadlineExceeded(code=grpc.StatusCode.DEADLINE_EXCEEDED)
 
@@ -208,7 +208,7 @@ async def test_thousands_of_calls_without_an_answer_end_like_one() -> None:
     await pool.close()
 
 
-async def test_when_the_time_is_over_the_last_error_is_raised_with_the_request_id(
+async def test_after_the_timeout_the_last_error_is_raised_with_the_request_id(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with JobsNode() as node:
@@ -225,7 +225,7 @@ async def test_when_the_time_is_over_the_last_error_is_raised_with_the_request_i
                 await client.get(1)
 
 
-async def test_a_mutation_that_may_still_be_carried_out_is_not_said_to_be_impossible(
+async def test_a_timed_out_write_is_not_reported_as_a_definite_failure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
@@ -240,7 +240,7 @@ async def test_a_mutation_that_may_still_be_carried_out_is_not_said_to_be_imposs
             await client.get(1)
 
 
-async def test_what_a_node_that_died_may_have_done_is_not_said_to_be_impossible(
+async def test_a_write_whose_node_died_has_an_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("random.randrange", lambda _nodes: 0)
@@ -254,20 +254,20 @@ async def test_what_a_node_that_died_may_have_done_is_not_said_to_be_impossible(
         died: list[asyncio.Task[None]] = []
         dies.script.append(die)
         other.script.extend([refuse, last(refuse, monkeypatch)])
-        with pytest.raises(OutcomeUnknown) as told:
+        with pytest.raises(OutcomeUnknown) as raised:
             await client.cancel(1)
-        assert told.value.request_id == dies.requests[0].request_id
+        assert raised.value.request_id == dies.requests[0].request_id
         await asyncio.gather(*died)
 
 
 async def test_no_node_at_all_is_unavailable() -> None:
     async with Client(["127.0.0.1:1"], timeout_s=0.2) as client:
-        with pytest.raises(Unavailable) as told:
+        with pytest.raises(Unavailable) as raised:
             await client.cancel(1)
-        assert told.value.reason == "UNAVAILABLE"
+        assert raised.value.reason == "UNAVAILABLE"
 
 
-async def test_an_error_that_repeating_cannot_cure_is_raised_at_once_with_all_it_says() -> None:
+async def test_a_non_retryable_error_is_raised_immediately_with_all_details() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.append(
             refusal(grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN", message="taken", field="job.name", job_id="7")
@@ -289,7 +289,7 @@ async def test_an_error_that_repeating_cannot_cure_is_raised_at_once_with_all_it
         assert unknown.value.reason == "SOMETHING_NEW"
 
 
-async def test_reads_ask_for_what_this_client_has_written() -> None:
+async def test_reads_send_the_index_of_the_clients_last_write() -> None:
     async with JobsNode() as node, Client([node.address]) as client:
         node.index = 41
         job = await client.create("h", run_at=NOW)
@@ -324,7 +324,7 @@ async def test_many_jobs_go_in_batches_bounded_by_number_and_bytes(monkeypatch: 
         assert [request.request_id for request in node.requests] == [f"key/{number}" for number in range(5)]
 
 
-async def test_a_refused_batch_says_where_in_the_whole_list_and_what_is_registered(
+async def test_a_rejected_batch_reports_the_index_in_the_whole_list_and_the_created_ids(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(batches, "BATCH_JOBS", 10)
@@ -343,7 +343,7 @@ async def test_a_refused_batch_says_where_in_the_whole_list_and_what_is_register
         assert refused.value.created_ids == tuple(range(1, 11))
 
 
-async def test_a_bad_spec_in_a_later_batch_says_what_is_registered(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_invalid_spec_in_a_later_batch_reports_the_created_ids(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "BATCH_JOBS", 10)
     async with JobsNode() as node, Client([node.address]) as client:
         specs = [JobSpec("h", run_at=NOW)] * 15
@@ -373,7 +373,7 @@ async def test_status_comes_from_any_node_or_from_the_one_that_is_named() -> Non
                 await client.status("127.0.0.1:1")
 
 
-async def test_calls_go_to_the_nodes_in_turn() -> None:
+async def test_calls_go_to_the_nodes_round_robin() -> None:
     async with JobsNode() as first, JobsNode() as second:
         async with Client([first.address, second.address]) as client:
             for _ in range(6):
@@ -381,7 +381,7 @@ async def test_calls_go_to_the_nodes_in_turn() -> None:
         assert len(first.requests) == len(second.requests) == 3
 
 
-async def test_a_closed_client_says_so() -> None:
+async def test_a_closed_client_raises_client_closed() -> None:
     async with JobsNode() as node:
         client = Client([node.address])
         await client.close()

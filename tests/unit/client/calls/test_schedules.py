@@ -53,7 +53,7 @@ async def test_a_whole_schedule_comes_back_as_it_was_given(client: Client) -> No
     assert job.next_run_time == datetime(2040, 1, 2, 1, tzinfo=UTC)
 
 
-async def test_what_was_left_out_is_told(client: Client) -> None:
+async def test_omitted_schedule_settings_come_back_with_their_defaults(client: Client) -> None:
     job = await client.create("h", cron="@daily")
     assert (job.gap, job.fold, job.end, job.more_crons, job.exclude) == (
         GapPolicy.SHIFT,
@@ -70,7 +70,7 @@ async def test_an_interval_ends(client: Client) -> None:
     assert (job.every, job.end) == (timedelta(hours=1), end)
 
 
-async def test_every_becomes_an_interval(client: Client) -> None:
+async def test_an_at_every_expression_becomes_an_interval(client: Client) -> None:
     job = await client.create("h", cron="@every 90s")
     assert (job.cron, job.every) == (None, timedelta(seconds=90))
 
@@ -105,7 +105,7 @@ async def test_calendars_are_put_got_listed_and_deleted(client: Client) -> None:
         ({"cron": "@daily", "end": datetime(2040, 1, 1)}, "end"),
     ],
 )
-async def test_what_does_not_belong_together_is_refused_here(
+async def test_the_client_rejects_settings_that_do_not_fit_the_schedule(
     client: Client, fields: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(InvalidField) as caught:

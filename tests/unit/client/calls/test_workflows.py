@@ -74,7 +74,7 @@ def spec(handler: str, *, roots: bool = False, **fields: Any) -> JobSpec:
     return JobSpec(handler, run_at=datetime.now(UTC) if roots else None, retry=ONCE, **fields)
 
 
-async def test_a_last_node_sees_how_every_upstream_ended(node: str) -> None:
+async def test_a_step_sees_the_outcome_of_every_upstream(node: str) -> None:
     worker = Worker([node], queues=["ends"])
 
     @worker.handler("step")
@@ -98,7 +98,7 @@ async def test_a_last_node_sees_how_every_upstream_ended(node: str) -> None:
     assert ran == ["good", "bad"]
 
 
-async def test_results_go_down_a_workflow(node: str) -> None:
+async def test_results_are_passed_to_downstream_steps(node: str) -> None:
     worker = Worker([node], queues=["flow"], processes=1)
     seen: dict[str, Any] = {}
 
@@ -165,7 +165,7 @@ async def test_the_workflow_of_the_docs_runs(node: str) -> None:
         assert (await ended(client, workflow.job_ids["mail"])).state is JobState.SUCCEEDED
 
 
-async def test_what_is_too_large_or_cannot_be_told_fails_for_good(node: str) -> None:
+async def test_an_oversized_or_unserializable_result_fails_permanently(node: str) -> None:
     worker = Worker([node], queues=["large"])
 
     @worker.handler("large")
@@ -181,7 +181,7 @@ async def test_what_is_too_large_or_cannot_be_told_fails_for_good(node: str) -> 
         over = await client.create("large", run_at=datetime.now(UTC), queue="large", payload=str(MAX_RESULT_BYTES + 1))
         other = await client.create("strange", run_at=datetime.now(UTC), queue="large")
         assert len(await result_of(client, fits.id)) == MAX_RESULT_BYTES
-        for job, told in (
+        for job, reported in (
             (over, "the handler returned 65,537 bytes; a result has at most 65,536: store it elsewhere"),
             (other, "the handler returned a object that is not JSON"),
         ):
@@ -189,13 +189,13 @@ async def test_what_is_too_large_or_cannot_be_told_fails_for_good(node: str) -> 
             assert dead.state is JobState.DEAD_LETTER
             assert dead.last_execution_id is not None
             execution = await client.get_execution(dead.last_execution_id)
-            assert told in execution.error
+            assert reported in execution.error
             assert execution.attempt == 1
             with pytest.raises(NoResult):
                 await client.get_result(dead.last_execution_id)
 
 
-async def test_a_handler_is_told_which_upstreams_there_are(node: str) -> None:
+async def test_the_error_for_an_unknown_upstream_lists_the_known_ones(node: str) -> None:
     worker = Worker([node], queues=["asks"])
 
     @worker.handler("asks")
@@ -210,7 +210,7 @@ async def test_a_handler_is_told_which_upstreams_there_are(node: str) -> None:
         assert "'extract' is not an upstream of this execution; it has: none" in execution.error
 
 
-async def test_a_rule_says_what_a_failure_means(node: str) -> None:
+async def test_the_dependency_rule_decides_whether_a_job_runs_after_an_upstream_failure(node: str) -> None:
     worker = Worker([node], queues=["rules"])
 
     @worker.handler("fail")
@@ -266,7 +266,7 @@ def test_a_script_creates_and_reads_workflows(node: str) -> None:
             client.create("h", run_at=later, rule=DependencyRule.ALL_DONE)
 
 
-async def test_results_are_a_column_only_where_something_was_returned() -> None:
+async def test_an_ack_has_a_result_column_only_if_a_handler_returned_something() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 
@@ -288,17 +288,17 @@ async def test_results_are_a_column_only_where_something_was_returned() -> None:
             assert not any(lease.results for ack in cluster.all_messages("ack") for lease in ack.leases)
             entries = cluster.add("some", 100)
             await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
-            told = {
+            reported = {
                 execution: result
                 for ack in cluster.all_messages("ack")
                 for lease in ack.leases
                 if lease.results
                 for execution, result in zip(lease.execution_ids, lease.results, strict=True)
             }
-            assert {execution for execution, result in told.items() if result} == {
+            assert {execution for execution, result in reported.items() if result} == {
                 entry.id for entry in entries if entry.id % 3 == 0
             }
-            assert all(result in (b"", f"r{execution}".encode()) for execution, result in told.items())
+            assert all(result in (b"", f"r{execution}".encode()) for execution, result in reported.items())
             large = cluster.add("much", 100)
             await cluster.until(lambda: cluster.states(large) == {"SUCCEEDED"})
             sizes = [ack.ByteSize() for ack in cluster.all_messages("ack")]

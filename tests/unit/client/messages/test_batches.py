@@ -21,7 +21,7 @@ TWICE = datetime(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
 TIMES = [TWICE, TWICE.replace(fold=1), datetime(1969, 1, 1, 0, 0, 0, 7, UTC), datetime.max.replace(tzinfo=UTC)]
 
 
-def test_each_spec_becomes_the_same_message_as_alone() -> None:
+def test_a_batch_has_the_same_messages_as_single_conversions() -> None:
     rng, batcher, expected = random.Random(1), Batcher("ours"), []
     # All specs share this list, which is mutated between them.
     upstreams = [0]

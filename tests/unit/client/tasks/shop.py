@@ -13,7 +13,7 @@ from raftsched.client import Context, Worker, current_context
 
 app = Worker()
 # The trace of the middleware and hooks that have run in this process.
-marks: list[str] = []
+trace: list[str] = []
 
 
 @dataclass(frozen=True)
@@ -62,32 +62,32 @@ def send_another() -> int:
 
 
 def outer(_context: Context) -> Iterator[None]:
-    marks.append(f"outer at {place()}")
+    trace.append(f"outer at {place()}")
     yield
 
 
 def inner(context: Context) -> Iterator[None]:
-    marks.append(f"inner at {place()}")
+    trace.append(f"inner at {place()}")
     try:
         yield
     except KeyError as error:
         raise ValueError(f"{context.handler} lacks {error}") from None
 
 
-def mark_process() -> None:
-    marks.append("prepared")
+def record_process_start() -> None:
+    trace.append("prepared")
 
 
-def refuse_process() -> None:
+def failing_hook() -> None:
     raise OSError("no database")
 
 
-def tell_marks(_context: Context, payload: bytes) -> list[str]:
+def return_trace(_context: Context, payload: bytes) -> list[str]:
     if payload:
         raise KeyError(payload.decode())
-    return [mark.replace(place(), "the same place") for mark in marks]
+    return [entry.replace(place(), "the same place") for entry in trace]
 
 
-async def tell_marks_async(context: Context, payload: bytes) -> list[str]:
+async def return_trace_async(context: Context, payload: bytes) -> list[str]:
     await asyncio.sleep(0)
-    return tell_marks(context, payload)
+    return return_trace(context, payload)

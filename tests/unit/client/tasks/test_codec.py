@@ -73,7 +73,7 @@ def run(task: Task[..., Any], payload: bytes) -> Any:
         (Any, {"a": [1, None, "ü"]}),
     ],
 )
-def test_a_value_arrives_as_it_was_sent_and_comes_back_so(annotation: Any, value: Any) -> None:
+def test_a_value_round_trips_as_an_argument_and_as_a_result(annotation: Any, value: Any) -> None:
     echo = echo_of(annotation)
     payload = echo.prepare(value).spec.payload
     assert list(json.loads(payload, parse_constant=pytest.fail)) == ["value"]
@@ -138,7 +138,7 @@ def test_every_kind_of_parameter_gets_its_argument() -> None:
         (b'{"colour": 1}', "colour: there is no such parameter"),
     ],
 )
-def test_a_payload_that_no_longer_fits_fails_for_good(payload: bytes, message: str) -> None:
+def test_a_payload_that_does_not_match_the_parameters_fails_permanently(payload: bytes, message: str) -> None:
     with pytest.raises(PlainFailure, match=rf"does not fit .*in_thread\(user: .*{message}") as failed:
         run(in_thread, payload)
     assert failed.value.permanent
@@ -147,7 +147,7 @@ def test_a_payload_that_no_longer_fits_fails_for_good(payload: bytes, message: s
 @pytest.mark.parametrize(
     ("annotation", "result"), [(Receipt, None), (int, "many"), (Any, object()), (str, "x" * 70_000)]
 )
-def test_a_wrong_result_fails_for_good(annotation: Any, result: object) -> None:
+def test_a_result_of_the_wrong_type_fails_permanently(annotation: Any, result: object) -> None:
     def work() -> Any:
         return result
 
@@ -179,7 +179,7 @@ def test_wrong_settings_fail_where_the_task_is_defined(settings: dict[str, Any],
     assert (refused.value.field, app.has_handlers) == (place, False)
 
 
-def test_policies_read_seconds() -> None:
+def test_policies_accept_seconds() -> None:
     seconds = {"initial_backoff": 0.5, "max_backoff": 60, "max_elapsed": 3_600}
     assert RetryPolicy(**seconds) == RetryPolicy(**{name: timedelta(seconds=s) for name, s in seconds.items()})
     assert Retention(60).max_age == Worker(grace=60).grace == timedelta(minutes=1)
@@ -221,13 +221,13 @@ def test_an_argument_never_arrives_as_another_member_of_its_union(annotation: An
         echo.prepare(mistaken)
 
 
-def test_a_part_without_a_type_still_arrives_as_plain_json_beside_a_union() -> None:
+def test_an_untyped_part_of_a_union_arrives_as_plain_json() -> None:
     for annotation in (int | dict[str, Any], int | dict):
         echo = echo_of(annotation)
         assert echo.arguments(echo.prepare({"at": ADA.born}).spec.payload) == {"value": {"at": "1815-12-10"}}
 
 
-def test_a_decorator_may_take_the_arguments_by_place() -> None:
+def test_a_decorator_may_take_the_arguments_positionally() -> None:
     def double(number: int) -> int:
         return 2 * number
 

@@ -35,7 +35,7 @@ def tutorial(name: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("name", "most"), LINES_THERE.items())
-def test_a_tutorial_is_no_longer_than_elsewhere(name: str, most: int) -> None:
+def test_a_tutorial_is_no_longer_than_the_other_librarys(name: str, most: int) -> None:
     _docstring, *lines = (TUTORIALS / f"{name}.py").read_text().splitlines()
     assert sum(map(bool, lines)) <= most
 
@@ -59,9 +59,9 @@ async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it
     script = await asyncio.create_subprocess_exec(
         sys.executable, TUTORIALS / "slow_sum.py", "2", "3", stdout=asyncio.subprocess.PIPE
     )
-    told, _ = await script.communicate()
+    output, _ = await script.communicate()
     async with serving(program["app"]):
-        assert await program["add"].sent(int(told.split()[1])).aresult(DEADLINE_S) == 5
+        assert await program["add"].sent(int(output.split()[1])).aresult(DEADLINE_S) == 5
 
 
 async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:

@@ -103,7 +103,7 @@ def test_seconds_work_wherever_a_duration_does(client: SyncClient) -> None:
             client.create("h", **wrong)
 
 
-async def test_many_calls_go_together_or_not_at_all(client: SyncClient) -> None:
+async def test_send_many_sends_nothing_if_any_call_is_invalid(client: SyncClient) -> None:
     app = deployed(client, add={})
     add = app.tasks["shop.add"]
     for wrong in (lambda: add.prepare("1"), lambda: 1, lambda: add.using(request_id="own").prepare()):
@@ -117,8 +117,8 @@ async def test_many_calls_go_together_or_not_at_all(client: SyncClient) -> None:
         assert await asyncio.gather(*(one.aresult(DEADLINE_S) for one in sent)) == [1, 2, 3, 4, 5]
 
 
-async def test_a_sender_may_hold_jobs_back(client: SyncClient) -> None:
-    class Holding(list[Outgoing]):
+async def test_a_sender_may_defer_jobs(client: SyncClient) -> None:
+    class DeferringSender(list[Outgoing]):
         send = list.append
 
         async def asend(self, outgoing: Outgoing) -> None:
@@ -126,7 +126,7 @@ async def test_a_sender_may_hold_jobs_back(client: SyncClient) -> None:
 
     app = deployed(client, add={})
     add = app.tasks["shop.add"]
-    held, other = app.sender, _ = Holding(), Holding()
+    held, other = app.sender, _ = DeferringSender(), DeferringSender()
     sent = [add.send(1), await add.asend(2), *app.send_many([add.prepare(3), add.prepare(4)])]
     add.using(sender=other).send(5)
     assert (len(held), len(other), jobs_of(client)) == (3, 1, [])
@@ -140,7 +140,7 @@ async def test_a_sender_may_hold_jobs_back(client: SyncClient) -> None:
     }
 
 
-async def test_a_schedule_is_registered_once_however_many_start(client: SyncClient) -> None:
+async def test_a_schedule_is_registered_once_however_many_workers_start(client: SyncClient) -> None:
     apps = [deployed(client, tick={"every": 3_600}, plain={}) for _ in range(5)]
     effects = await asyncio.gather(*(app.aregister_schedules() for app in apps))
     assert sorted(effect.outcome for (effect,) in effects) == ["CREATED", *["UNCHANGED"] * 4]

@@ -104,7 +104,7 @@ async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
         assert await output_of(tmp_path, node, source) == ["3", "refused"]
 
 
-async def test_a_fork_after_a_close_finds_grpc_ended(tmp_path: Path) -> None:
+async def test_a_fork_after_close_waits_for_grpc_to_shut_down(tmp_path: Path) -> None:
     """gRPC shuts down in background threads. A child forked before they exit hangs only sometimes, hence the loop."""
     source = """
         import contextlib, gc, os
@@ -163,7 +163,7 @@ async def test_a_call_ends_at_its_timeout_when_grpc_keeps_no_deadline() -> None:
             await client._pool.call(lambda _stubs: stands_still, job_pb2.GetJobRequest(), timeout_s=0.01)
 
 
-async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
+async def test_a_client_whose_thread_is_blocked_raises_and_recovers() -> None:
     refused, release = threading.Event(), threading.Event()
 
     def finalizer() -> None:
@@ -175,17 +175,17 @@ async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
     async with JobsNode() as node:
         with SyncClient([node.address]) as client:
             client._own_thread()._loop.call_soon_threadsafe(finalizer)
-            patience_s, client._timeout_s = client._timeout_s, 0.0
+            timeout_s, client._timeout_s = client._timeout_s, 0.0
             with pytest.raises(DeadlineExceeded, match="thread is stuck"):
                 await asyncio.to_thread(client.cancel, 1)
-            client._timeout_s = patience_s
+            client._timeout_s = timeout_s
             release.set()
             assert (await asyncio.to_thread(client.status)).leader == 3
         assert refused.is_set()
         assert len(node.requests) == 1
 
 
-async def test_a_call_ends_with_its_own_timeout_however_patient_the_client_is_with_its_thread() -> None:
+async def test_a_blocked_thread_fails_a_call_at_its_own_timeout_even_if_the_clients_is_longer() -> None:
     release = threading.Event()
     async with JobsNode() as node:
         with SyncClient([node.address], timeout_s=3_600) as client:

@@ -18,7 +18,7 @@ from tests.waiting import DEADLINE_S, eventually
 
 
 @pytest.fixture
-def _hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.3)
     monkeypatch.setattr(channels, "_REPLACE_AFTER_S", 0.1)
 
@@ -37,7 +37,7 @@ async def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.usefixtures("_hasty")
-async def test_one_silent_attempt_replaces_all_forgotten_connections() -> None:
+async def test_one_timeout_replaces_all_connections_that_a_firewall_dropped() -> None:
     async with (
         JobsNode() as node,
         FaultyProxy(node.address) as first,
@@ -52,7 +52,7 @@ async def test_one_silent_attempt_replaces_all_forgotten_connections() -> None:
 
 
 @pytest.mark.usefixtures("_hasty")
-async def test_a_call_under_way_outlives_the_replacement_of_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     gate = asyncio.Event()
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
         node.script.extend([lambda _context: gate.wait(), hang])
@@ -69,7 +69,7 @@ async def test_a_call_under_way_outlives_the_replacement_of_its_connection(monke
 
 
 @pytest.mark.usefixtures("_hasty")
-async def test_a_slow_handshake_is_not_begun_again() -> None:
+async def test_a_slow_handshake_is_not_restarted() -> None:
     async with JobsNode() as node, FaultyProxy(node.address, connect_s=0.5) as proxy:
         pool = channels.ChannelPool([proxy.address])
         request = cluster_pb2.GetStatusRequest()
@@ -83,7 +83,7 @@ async def test_a_slow_handshake_is_not_begun_again() -> None:
 
 
 @pytest.mark.usefixtures("_hasty")
-async def test_attempts_get_more_time_after_a_slow_answer() -> None:
+async def test_attempts_get_more_time_after_a_slow_response() -> None:
     given_s = []
 
     async def slow(_request: object, **options: float) -> None:
@@ -97,7 +97,7 @@ async def test_attempts_get_more_time_after_a_slow_answer() -> None:
     assert given_s[1] > 1.5 * given_s[0]
 
 
-async def test_a_refused_connection_is_reported_once_while_calls_go_on(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_refused_connection_is_logged_once_while_calls_keep_retrying(caplog: pytest.LogCaptureFixture) -> None:
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{refusing.getsockname()[1]}"
@@ -132,7 +132,7 @@ def test_clients_ping_half_as_often_as_nodes_allow() -> None:
 
 
 @pytest.mark.soak
-async def test_an_idle_client_gives_up_a_forgotten_connection_by_itself() -> None:
+async def test_an_idle_client_closes_a_connection_that_a_firewall_dropped() -> None:
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
         await client.status()
         proxy.forget()

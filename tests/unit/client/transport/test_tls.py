@@ -15,7 +15,7 @@ from tests.certificates import Certs, variables_of
 from tests.unit.api.support import LocalCore
 
 
-async def test_a_client_follows_the_files_in_the_variables(
+async def test_a_client_picks_up_rotated_files_named_in_the_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(tls, "RELOAD_INTERVAL_S", 0)

@@ -13,7 +13,7 @@ def sent(source: TokenSource) -> str:
     return dict(source.metadata()).get("authorization", "")
 
 
-def test_an_argument_comes_before_the_variable_and_that_before_the_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_argument_overrides_the_variable_which_overrides_the_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTSCHED_TOKEN", "of-variable\n")
     monkeypatch.setenv("RAFTSCHED_TOKEN_FILE", "missing")
     assert [sent(TokenSource(given)) for given in ("given", None, "")] == ["Bearer given", "Bearer of-variable", ""]

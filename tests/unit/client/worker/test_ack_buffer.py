@@ -12,18 +12,18 @@ from tests.unit.client.worker.stream import Stream
 from tests.waiting import DEADLINE_S
 
 
-async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -> None:
+async def test_results_buffered_during_an_outage_are_sent_in_few_messages() -> None:
     route: Stream | None = None
     resolved: dict[int, int] = {}
 
     def choose(_avoid: Route | None) -> Route | None:
         return route
 
-    def settle(block: LeasedBlock, count: int) -> None:
+    def resolve(block: LeasedBlock, count: int) -> None:
         resolved[block.token] = resolved.get(block.token, 0) + count
 
     counts = ResultCounts()
-    ack_buffer = AckBuffer(choose_route=choose, on_resolved=settle, on_flush=lambda: None, counts=counts)
+    ack_buffer = AckBuffer(choose_route=choose, on_resolved=resolve, on_flush=lambda: None, counts=counts)
     blocks = [
         LeasedBlock(
             worker_pb2.LeaseBatch(token=token), handlers=(), ack_buffer=ack_buffer, received_ms=0, received_s=0.0
@@ -43,21 +43,21 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
     route = Stream()
     ack_buffer.route_gained()
     assert len(route.messages) < 10
-    told = {}
+    reported = {}
     for message in route.messages:
         for lease in message.ack.leases:
             assert len(lease.execution_ids) == len(lease.started_ms) == len(lease.ended_ms) == len(lease.results)
-            told.update(dict.fromkeys(lease.execution_ids, lease.token))
-        told.update({failure.execution_id: failure.token for failure in message.fail.failures})
+            reported.update(dict.fromkeys(lease.execution_ids, lease.token))
+        reported.update({failure.execution_id: failure.token for failure in message.fail.failures})
         part = message.ack if message.HasField("ack") else message.fail
         ack_buffer.confirm(route, worker_pb2.Confirm(sequence=part.sequence))
-    assert told == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
+    assert reported == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
     assert (counts.succeeded, counts.failed, counts.confirmed, ack_buffer.unconfirmed) == (4_000, 2_000, 6_000, 0)
     assert resolved == {1: 3_000, 2: 3_000}
 
 
 @pytest.mark.parametrize(("longest_s", "together"), [(DEADLINE_S, 3), (0, 1)])
-async def test_results_gather_for_a_bounded_time_while_they_stream_in_and_work_is_asked_for_meanwhile(
+async def test_streaming_results_delay_the_flush_for_a_bounded_time_but_not_the_requests_for_work(
     monkeypatch: pytest.MonkeyPatch, longest_s: float, together: int
 ) -> None:
     monkeypatch.setattr("raftsched.client.worker.ack_buffer._MAX_LINGER_S", longest_s)
@@ -102,6 +102,6 @@ async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirm
         seen: asyncio.Future[int] = loop.create_future()
         before_s = loop.time()
         ack_buffer.succeeded(block, execution, 1_000, 2_000)
-        look_s = loop.time() if execution == 1 else before_s + 0.001
-        loop.call_at(look_s, lambda seen=seen: seen.set_result(len(route.messages)))
+        check_at_s = loop.time() if execution == 1 else before_s + 0.001
+        loop.call_at(check_at_s, lambda seen=seen: seen.set_result(len(route.messages)))
         assert await seen == 1

@@ -24,7 +24,7 @@ def test_handlers_that_have_not_finished_anything_lately_prefetch_nothing() -> N
     assert policy.target(3) == 10
 
 
-def test_fast_handlers_get_what_half_a_second_completes_up_to_the_limit() -> None:
+def test_fast_handlers_prefetch_half_a_second_of_work_up_to_the_limit() -> None:
     clock = Clock()
     policy = CreditPolicy(concurrency=10, limit=4096, clock=clock)
     completed = 0
@@ -39,12 +39,12 @@ def test_fast_handlers_get_what_half_a_second_completes_up_to_the_limit() -> Non
     assert policy.target(completed) == 4096
 
 
-def test_the_limit_never_starves_the_handlers() -> None:
+def test_the_target_is_never_below_the_concurrency() -> None:
     assert CreditPolicy(concurrency=500, limit=10).target(0) == 500
 
 
 @given(st.integers(0, 10_000), st.lists(st.integers(0, 5_000), min_size=1, max_size=7))
-def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outstanding: list[int]) -> None:
+def test_all_free_credit_is_granted_as_evenly_as_possible(free: int, outstanding: list[int]) -> None:
     lines = [StreamCredit(granted=amount + 7, received=7) for amount in outstanding]
     raised = distribute(free, lines)
     grants = [line.outstanding - before for line, before in zip(lines, outstanding, strict=True)]
@@ -56,17 +56,17 @@ def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outst
         assert all(line.outstanding >= level - len(lines) for line in lines)
 
 
-def test_only_quick_workers_wait_for_a_lump_of_credit() -> None:
+def test_only_high_throughput_workers_use_bulk_grants() -> None:
     assert bulk_grant_size(4_096, slots=100, streams=3) == 1_329
     assert bulk_grant_size(4_096, slots=2_000, streams=3) == bulk_grant_size(50, slots=1, streams=1) == 0
 
 
-def test_a_lump_goes_whole_to_one_stream_though_others_are_empty_too() -> None:
+def test_a_bulk_grant_goes_to_one_stream_even_if_others_have_no_credit() -> None:
     lines = [StreamCredit(), StreamCredit(), StreamCredit(granted=1_300)]
     assert distribute(1_400, lines, least=1_332) == [StreamCredit(granted=1_400)]
 
 
-def test_every_empty_stream_gets_a_lump_even_while_all_slots_are_taken() -> None:
+def test_every_stream_without_credit_gets_a_bulk_grant_even_while_all_slots_are_busy() -> None:
     for streams in range(1, 8):
         for target in range(400, 5_000, 7):
             least = max(1, bulk_grant_size(target, slots=100, streams=streams))

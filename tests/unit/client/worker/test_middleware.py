@@ -13,13 +13,13 @@ from tests.unit.client.tasks import shop
 
 
 @pytest.fixture(autouse=True)
-def _no_marks() -> None:
-    shop.marks.clear()
+def _clear_trace() -> None:
+    shop.trace.clear()
 
 
 async def only_async(_context: Context) -> AsyncIterator[None]:
     await asyncio.sleep(0)
-    shop.marks.append("async")
+    shop.trace.append("async")
     yield
 
 
@@ -28,11 +28,11 @@ async def test_middleware_runs_in_order_where_the_handler_does_and_sees_its_erro
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
         worker.middleware(shop.outer)
-        function = shop.tell_marks_async if mode == "async" else shop.tell_marks
+        function = shop.return_trace_async if mode == "async" else shop.return_trace
         worker.handler("report", process=mode == "process", inline=mode == "inline")(function)
         worker.middleware(only_async)
         worker.middleware(shop.inner)
-        worker.on_process_start(shop.mark_process)
+        worker.on_process_start(shop.record_process_start)
         async with serving(worker):
             for payload, state in ((b"key", "FAILED"), (b"", "SUCCEEDED")):
                 entries = cluster.add("report", payload=payload)
@@ -40,15 +40,15 @@ async def test_middleware_runs_in_order_where_the_handler_does_and_sees_its_erro
     ((failure,),) = (message.failures for message in cluster.all_messages("fail"))
     assert failure.error.startswith("ValueError: report lacks 'key'")
     ((result,),) = (lease.results for message in cluster.all_messages("ack") for lease in message.leases)
-    marks = ["outer at the same place", *["async"] * (mode == "async"), "inner at the same place"]
-    assert json.loads(result) == ["prepared"] * (mode == "process") + marks * 2
+    trace = ["outer at the same place", *["async"] * (mode == "async"), "inner at the same place"]
+    assert json.loads(result) == ["prepared"] * (mode == "process") + trace * 2
 
 
 async def test_a_process_hook_that_fails_fails_the_attempt() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
-        worker.handler("report", process=True)(shop.tell_marks)
-        worker.on_process_start(shop.refuse_process)
+        worker.handler("report", process=True)(shop.return_trace)
+        worker.on_process_start(shop.failing_hook)
         (entry,) = cluster.add("report")
         async with serving(worker):
             await cluster.until(lambda: entry.errors)
@@ -58,44 +58,44 @@ async def test_a_process_hook_that_fails_fails_the_attempt() -> None:
 async def test_hooks_run_before_the_first_handler_and_after_the_last(caplog: pytest.LogCaptureFixture) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
-        worker.on_start(lambda: shop.marks.append(f"start with {len(cluster.connections)} connections"))
-        worker.on_stop(lambda: shop.marks.append("last stop"))
-        worker.on_stop(shop.refuse_process)
+        worker.on_start(lambda: shop.trace.append(f"start with {len(cluster.connections)} connections"))
+        worker.on_stop(lambda: shop.trace.append("last stop"))
+        worker.on_stop(shop.failing_hook)
 
         @worker.on_stop
         async def first_stop() -> None:
-            shop.marks.append("first stop")
+            shop.trace.append("first stop")
 
         @worker.handler("work")
         async def work(_context: Context) -> None:
             worker.stop()
             while "1 handler still runs" not in caplog.text:  # noqa: ASYNC110
                 await asyncio.sleep(0)
-            shop.marks.append("work")
+            shop.trace.append("work")
 
         cluster.add("work")
         await worker.serve()
-    assert shop.marks == ["start with 0 connections", "work", "first stop", "last stop"]
+    assert shop.trace == ["start with 0 connections", "work", "first stop", "last stop"]
     assert "OSError: no database" in caplog.text
 
 
 async def test_a_start_hook_that_fails_ends_the_worker() -> None:
     worker = Worker()
-    worker.on_start(shop.refuse_process)
-    worker.on_stop(shop.mark_process)
+    worker.on_start(shop.failing_hook)
+    worker.on_stop(shop.record_process_start)
     for _ in range(2):
         with pytest.raises(OSError, match="no database"):
             await worker.serve()
-    assert not shop.marks
+    assert not shop.trace
 
 
 @pytest.mark.parametrize(
     ("method", "function"),
     [
         ("middleware", None),
-        ("middleware", shop.tell_marks),
+        ("middleware", shop.return_trace),
         ("middleware", asyncio.sleep),
-        ("on_start", shop.tell_marks),
+        ("on_start", shop.return_trace),
         ("on_stop", shop.outer),
         ("on_process_start", ScriptedCluster.__aenter__),
     ],
@@ -107,7 +107,7 @@ def test_a_function_of_the_wrong_form_is_refused(method: str, function: Any) -> 
 
 async def test_middleware_that_a_process_cannot_import_is_refused_at_the_start() -> None:
     worker = Worker()
-    worker.handler("report", process=True)(shop.tell_marks)
+    worker.handler("report", process=True)(shop.return_trace)
     worker.middleware(lambda _context: open(__file__))  # noqa: SIM115
     with pytest.raises(InvalidField, match="top level of a module"):
         await worker.serve()

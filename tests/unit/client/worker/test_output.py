@@ -10,7 +10,7 @@ import pytest
 from raftsched.client import Context, Worker
 from raftsched.v1 import worker_pb2
 from tests.unit.client import handlers_for_processes
-from tests.unit.client.handlers_for_processes import talk_and_end
+from tests.unit.client.handlers_for_processes import print_and_finish
 from tests.unit.client.scripted_cluster import Entry, ScriptedCluster, serving
 from tests.waiting import DEADLINE_S
 
@@ -19,7 +19,7 @@ def notes_of(cluster: ScriptedCluster, entry: Entry, kind: str = "fail") -> list
     return [note for sent in cluster.all_messages(kind) for note in sent.notes if note.execution_id == entry.id]
 
 
-def talk_of(entry: Entry) -> str:
+def output_of(entry: Entry) -> str:
     return f"printed by {entry.id}\nWARNING shop: logged by {entry.id}\n"
 
 
@@ -35,13 +35,13 @@ async def test_concurrent_handlers_keep_only_their_own_lines(capsys: pytest.Capt
         async def in_task(context: Context, payload: bytes) -> None:
             print("first", context.execution_id, file=sys.stderr)
             await tasks.wait()
-            await asyncio.to_thread(talk_and_end, context, payload)
+            await asyncio.to_thread(print_and_finish, context, payload)
 
         @worker.handler("thread")
         def in_thread(context: Context, payload: bytes) -> None:
             print("first", context.execution_id, file=sys.stderr)
             threads.wait(DEADLINE_S)
-            talk_and_end(context, payload)
+            print_and_finish(context, payload)
 
         async with serving(worker):
             entries = cluster.add("async", 5, payload=b"fail") + cluster.add("thread", 5, payload=b"fail")
@@ -49,7 +49,7 @@ async def test_concurrent_handlers_keep_only_their_own_lines(capsys: pytest.Capt
             await ended(cluster, *entries)
         for entry in entries:
             (note,) = notes_of(cluster, entry)
-            assert (note.token, note.output) == (entry.token, f"first {entry.id}\n{talk_of(entry)}")
+            assert (note.token, note.output) == (entry.token, f"first {entry.id}\n{output_of(entry)}")
             assert note.progress.value == b"%d" % entry.id
     assert capsys.readouterr().out.count("printed by") == 10
 
@@ -57,8 +57,8 @@ async def test_concurrent_handlers_keep_only_their_own_lines(capsys: pytest.Capt
 async def test_a_process_keeps_its_lines_through_a_crash_and_none_of_an_earlier_attempt() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
-        worker.handler("talk", process=True)(talk_and_end)
-        worker.handler("leave", process=True)(handlers_for_processes.leave_a_talker_behind)
+        worker.handler("talk", process=True)(print_and_finish)
+        worker.handler("leave", process=True)(handlers_for_processes.leak_a_printing_thread)
         async with serving(worker):
             entries = []
             for handler, payload in (("leave", b""), ("leave", b""), ("talk", b"fail"), ("talk", b"crash")):
@@ -69,14 +69,16 @@ async def test_a_process_keeps_its_lines_through_a_crash_and_none_of_an_earlier_
         assert (note.output, note.HasField("progress")) == ("my own line\n", False)
         for entry in talkers:
             (note,) = notes_of(cluster, entry)
-            assert (note.output, note.progress.value) == (talk_of(entry), b"%d" % entry.id)
+            assert (note.output, note.progress.value) == (output_of(entry), b"%d" % entry.id)
 
 
 @pytest.mark.parametrize(("payload", "keep_output", "kind"), [(b"", True, "ack"), (b"fail", False, "fail")])
-async def test_a_success_and_a_discreet_worker_send_progress_only(payload: bytes, keep_output: bool, kind: str) -> None:
+async def test_only_progress_is_sent_after_a_success_or_without_keep_output(
+    payload: bytes, keep_output: bool, kind: str
+) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, keep_output=keep_output)
-        worker.handler("talk", inline=True)(talk_and_end)
+        worker.handler("talk", inline=True)(print_and_finish)
         worker.handler("silent", inline=True)(lambda _context: 1 / 0)
         async with serving(worker):
             entries = cluster.add("talk", payload=payload) + cluster.add("silent")
@@ -85,7 +87,7 @@ async def test_a_success_and_a_discreet_worker_send_progress_only(payload: bytes
         assert not notes_of(cluster, entries[1])
 
 
-async def test_a_record_is_kept_once_and_as_the_filters_left_it() -> None:
+async def test_a_record_is_captured_once_and_after_the_log_filters() -> None:
     def mask(record: logging.LogRecord) -> bool:
         record.msg = record.msg.replace("hunter2", "***")
         return True

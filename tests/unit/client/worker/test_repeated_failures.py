@@ -14,7 +14,7 @@ from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
 @pytest.mark.parametrize(("level", "in_full"), [(logging.INFO, MAX_PER_KIND), (logging.DEBUG, 50)])
-async def test_the_log_sums_up_repeats_and_still_shows_another_error(
+async def test_the_log_summarizes_repeats_and_still_shows_a_different_error(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, level: int, in_full: int
 ) -> None:
     monkeypatch.setattr(log_limiter, "PERIOD_S", 3_600)
@@ -40,23 +40,23 @@ async def test_the_log_sums_up_repeats_and_still_shows_another_error(
     assert all(f"raise {error.partition(':')[0]}(" in error for error in errors)
 
 
-async def test_countless_kinds_are_summed_up_together_and_each_period_begins_anew() -> None:
-    told: list[tuple[object, ...]] = []
-    repeats = LogRateLimiter(lambda *summary: told.append(summary))
+async def test_excess_kinds_are_summarized_together_and_each_period_resets_the_counts() -> None:
+    summaries: list[tuple[object, ...]] = []
+    repeats = LogRateLimiter(lambda *summary: summaries.append(summary))
     for _ in range(2):
         assert sum(repeats.admits(str(kind), f"{kind}\nframes") for kind in range(500)) == MAX_KINDS + MAX_PER_KIND
         repeats.end_period()
-    assert told == [(OTHERS, 500 - MAX_KINDS - MAX_PER_KIND, "499")] * 2
+    assert summaries == [(OTHERS, 500 - MAX_KINDS - MAX_PER_KIND, "499")] * 2
 
 
 async def test_a_flood_of_many_kinds_shows_each_kind_and_counts_every_event() -> None:
-    left_out: dict[str, int] = {}
-    repeats = LogRateLimiter(lambda kind, count, _last: left_out.update({kind: count}))
+    suppressed: dict[str, int] = {}
+    repeats = LogRateLimiter(lambda kind, count, _last: suppressed.update({kind: count}))
     logged = [number % 20 for number in range(1_000) if repeats.admits(str(number % 20), "")]
     assert repeats.admits("new", "")
     repeats.end_period()
     assert len(logged) == 20 + MAX_REPEATS
-    assert left_out == {str(kind): 50 - logged.count(kind) for kind in range(20)}
+    assert suppressed == {str(kind): 50 - logged.count(kind) for kind in range(20)}
 
 
 def test_an_error_is_named_as_python_names_it() -> None:

@@ -34,8 +34,8 @@ SLOTS = 3
 # Pairs of a handler name and a payload. The "thread" handler performs each action that its payload names.
 PLAIN = ("thread", b"")
 OTHERS = [
-    *(("thread", deeds) for deeds in (b"print", b"progress", b"dedup", b"print progress fail", b"dedup snooze")),
-    *(("thread", deeds) for deeds in (b"cancel", b"progress cancel obey", b"replace", b"print replace obey")),
+    *(("thread", actions) for actions in (b"print", b"progress", b"dedup", b"print progress fail", b"dedup snooze")),
+    *(("thread", actions) for actions in (b"cancel", b"progress cancel obey", b"replace", b"print replace obey")),
     *(("task", arguments) for arguments in (b'{"number": 4}', b'{"number": 0}', b'{"number": "four"}')),
     *((name, payload) for name in ("process", "async", "inline") for payload in (b"", b"fail")),
 ]
@@ -54,16 +54,16 @@ class Mix:
         worker.handler("thread")(self._in_thread)
         worker.handler("hold")(self._hold)
         worker.handler("async")(self._on_loop)
-        worker.handler("inline", inline=True)(handlers_for_processes.talk_and_end)
-        worker.handler("process", process=True)(handlers_for_processes.talk_and_end)
+        worker.handler("inline", inline=True)(handlers_for_processes.print_and_finish)
+        worker.handler("process", process=True)(handlers_for_processes.print_and_finish)
 
         @worker.task(name="task")
         def divide(number: int) -> float:
             return current_context().execution_id / number
 
     def _in_thread(self, context: Context, payload: bytes) -> int:
-        for deed in payload.decode().split():
-            match deed:
+        for action in payload.decode().split():
+            match action:
                 case "print":
                     print("printed by", context.execution_id)
                 case "progress":
@@ -72,7 +72,7 @@ class Mix:
                     with context.dedup() as once:
                         once.result = context.execution_id
                 case "cancel" | "replace":
-                    self._loop.call_soon_threadsafe(self.stop, context.execution_id, deed)
+                    self._loop.call_soon_threadsafe(self.stop, context.execution_id, action)
                     assert context.cancelled.wait(DEADLINE_S)
                 case "obey":
                     context.raise_if_cancelled()
@@ -88,7 +88,7 @@ class Mix:
 
     async def _on_loop(self, context: Context, payload: bytes) -> None:
         await asyncio.sleep(0)
-        handlers_for_processes.talk_and_end(context, payload)
+        handlers_for_processes.print_and_finish(context, payload)
 
     async def claim_key(self, _client: Client, key: str, *, execution_id: int, token: int, **_: object) -> KeyClaim:
         self.facts[execution_id].add(("claim", key, token))
@@ -97,8 +97,8 @@ class Mix:
     async def complete_key(self, _client: Client, key: str, *, token: int, result: bytes, **_: object) -> None:
         self.facts[int(result)].add(("completion", key, token))
 
-    def stop(self, execution: int, deed: str) -> None:
-        reason = worker_pb2.CANCEL_REASON_REQUESTED if deed == "cancel" else worker_pb2.CANCEL_REASON_REPLACED
+    def stop(self, execution: int, action: str) -> None:
+        reason = worker_pb2.CANCEL_REASON_REQUESTED if action == "cancel" else worker_pb2.CANCEL_REASON_REPLACED
         token = self.cluster.entries[execution].token
         self.cluster.connections[0].send(cancel_execution={"execution_id": execution, "token": token, "reason": reason})
 
@@ -164,17 +164,17 @@ async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
     # A slow machine must not make the worker release executions.
     monkeypatch.setattr(link, "_MAX_WAIT_S", math.inf)
     monkeypatch.setattr(stalls, "_STALL_CHECKS", math.inf)
-    go_on, went_on = RunnerPool._continue_in_thread, []
+    original, continuations = RunnerPool._continue_in_thread, []
 
     def noted(*arguments: Any) -> object:
-        went_on.append(call := go_on(*arguments))
+        continuations.append(call := original(*arguments))
         return call
 
     monkeypatch.setattr(RunnerPool, "_continue_in_thread", noted)
     in_series = await facts_of_mix(seed=1)
     monkeypatch.setattr(RunnerPool, "_continue_in_thread", lambda *_: None)
     assert in_series == await facts_of_mix(seed=1)
-    assert any(went_on)
+    assert any(continuations)
     kinds = {fact[0] for facts in in_series.values() for fact in facts}
     assert kinds == {"state", "result", "failure", "output", "progress", "claim", "completion"}
 

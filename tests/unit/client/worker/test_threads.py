@@ -22,7 +22,7 @@ async def test_a_thread_that_could_not_be_started_is_started_by_a_later_call(mon
     threads.close()
 
 
-async def test_what_a_coroutine_gives_to_a_thread_is_done_raised_and_given_up() -> None:
+async def test_the_executor_returns_results_raises_errors_and_abandons_stuck_calls() -> None:
     executor = DaemonExecutor(0.1)
     asyncio.get_running_loop().set_default_executor(executor)
     assert await asyncio.gather(*(asyncio.to_thread(abs, -number) for number in range(100))) == list(range(100))

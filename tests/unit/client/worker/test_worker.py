@@ -97,7 +97,7 @@ async def test_a_failure_carries_type_message_and_place_and_is_retried_unless_pe
         assert "runners.py" not in dead.errors[0]
 
 
-async def test_an_execution_without_a_handler_is_snoozed_and_says_which_there_are() -> None:
+async def test_an_execution_without_a_handler_is_snoozed_with_the_list_of_known_handlers() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 
@@ -157,7 +157,7 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
         assert most == 4
 
 
-async def test_work_that_waits_behind_slow_handlers_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(link, "_MAX_WAIT_S", 0.2)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)
@@ -179,7 +179,7 @@ async def test_work_that_waits_behind_slow_handlers_is_given_back(monkeypatch: p
             await cluster.until(lambda: cluster.states(entries[:2]) == {"SUCCEEDED"})
 
 
-async def test_what_was_asked_for_before_handlers_became_slow_is_given_back(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_executions_prefetched_before_handlers_slowed_down_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slots keep becoming free, but too slowly for the executions at the end of the block."""
     monkeypatch.setattr(link, "_MAX_WAIT_S", 0.4)
     async with ScriptedCluster() as cluster:
@@ -272,11 +272,11 @@ async def test_threads_run_in_parallel_and_only_on_plain_functions() -> None:
             await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
 
 
-async def test_a_thread_is_told_that_its_execution_was_stopped_and_keeps_its_slot_until_it_ends() -> None:
+async def test_a_stopped_thread_handler_is_notified_and_keeps_its_slot_until_it_ends() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
         contexts: list[Context] = []
-        told = threading.Event()
+        notified = threading.Event()
         may_end = threading.Event()
 
         @worker.handler("thread")
@@ -284,7 +284,7 @@ async def test_a_thread_is_told_that_its_execution_was_stopped_and_keeps_its_slo
             contexts.append(context)
             if len(contexts) == 1:
                 context.cancelled.wait(DEADLINE_S)
-                told.set()
+                notified.set()
                 may_end.wait(DEADLINE_S)
                 context.raise_if_cancelled()
 
@@ -294,7 +294,7 @@ async def test_a_thread_is_told_that_its_execution_was_stopped_and_keeps_its_slo
             reason = worker_pb2.CANCEL_REASON_LEASE_LOST
             cancel = worker_pb2.CancelExecution(execution_id=first.id, token=first.token, reason=reason)
             cluster.connections[0].send(cancel_execution=cancel)
-            await cluster.until(told.is_set)
+            await cluster.until(notified.is_set)
             assert worker.stats.running == 1
             assert len(contexts) == 1
             may_end.set()
@@ -354,7 +354,7 @@ async def test_a_run_timeout_ends_the_handler_and_fails_the_attempt() -> None:
         ("name", 5),
     ],
 )
-async def test_settings_that_cannot_be_right_are_refused_by_name(field: str, value: Any) -> None:
+async def test_invalid_settings_are_rejected_by_name(field: str, value: Any) -> None:
     with pytest.raises(InvalidField) as refused:
         Worker(["127.0.0.1:1"], **{field: value})
     assert refused.value.field == field
@@ -373,7 +373,7 @@ def test_a_script_whose_worker_has_no_handlers_takes_no_work() -> None:
         worker.run()
 
 
-def test_signals_that_only_the_main_thread_gets_are_refused_elsewhere_and_cost_nothing() -> None:
+def test_signal_handling_outside_the_main_thread_fails_and_leaves_the_worker_usable() -> None:
     worker = Worker(["127.0.0.1:1"])
     errors: list[Exception] = []
 
@@ -463,7 +463,7 @@ async def test_whatever_a_handler_raises_is_its_failure_and_costs_no_slot() -> N
         assert any("cannot read caf?.txt" in entry.errors[0] for entry in entries)
 
 
-async def test_a_handler_whose_body_would_never_run_is_refused_or_fails_for_good() -> None:
+async def test_a_handler_whose_body_would_never_run_is_rejected_or_fails_permanently() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 

@@ -13,7 +13,7 @@ from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.parametrize("survives", [False, True])
-async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fails_instead_of_doing_it_for_ever(
+async def test_a_blocked_event_loop_stops_thread_handlers_in_time_and_fails_the_blocking_attempt(
     survives: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with ScriptedCluster(ttl_ms=1_000) as cluster:
@@ -58,7 +58,7 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
         assert "in blocks" in line
 
 
-async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_says_so_and_ends(
+async def test_a_worker_whose_slots_all_hold_stuck_handlers_logs_that_and_exits(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(watchdog, "_STUCK_AFTER_S", 0.1)

@@ -13,7 +13,7 @@ from tests.waiting import DEADLINE_S
 REQUESTED = worker_pb2.CANCEL_REASON_REQUESTED
 
 
-def tell(cluster: ScriptedCluster, entry: Entry, reason: worker_pb2.CancelReason = REQUESTED) -> None:
+def send_cancel(cluster: ScriptedCluster, entry: Entry, reason: worker_pb2.CancelReason = REQUESTED) -> None:
     """Sends CancelExecution to the worker, as a node does once the request is committed."""
     cancel = worker_pb2.CancelExecution(execution_id=entry.id, token=entry.token, reason=reason)
     cluster.connections[0].send(cancel_execution=cancel)
@@ -32,7 +32,7 @@ async def test_a_coroutine_is_cancelled_and_its_end_reported() -> None:
         async with serving(worker):
             (entry,) = cluster.add("wait")
             await cluster.until(lambda: contexts)
-            tell(cluster, entry)
+            send_cancel(cluster, entry)
             # A real cluster would record this failure as CANCELLED. The scripted cluster does not.
             await cluster.until(lambda: entry.state == "FAILED")
             await cluster.until(lambda: cluster.held_tokens == [])
@@ -42,7 +42,7 @@ async def test_a_coroutine_is_cancelled_and_its_end_reported() -> None:
         assert "CancelledError" in error
 
 
-async def test_a_handler_that_returns_all_the_same_has_succeeded() -> None:
+async def test_a_cancelled_handler_that_returns_anyway_succeeds() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
         began = asyncio.Event()
@@ -58,18 +58,18 @@ async def test_a_handler_that_returns_all_the_same_has_succeeded() -> None:
         async with serving(worker):
             (entry,) = cluster.add("tidy")
             await began.wait()
-            tell(cluster, entry)
+            send_cancel(cluster, entry)
             await cluster.until(lambda: entry.state == "SUCCEEDED")
             # The slot is free again.
             (other,) = cluster.add("tidy")
             began.clear()
             await began.wait()
-            tell(cluster, other)
+            send_cancel(cluster, other)
             await cluster.until(lambda: other.state == "SUCCEEDED")
 
 
 @pytest.mark.parametrize("returns", [False, True])
-async def test_a_thread_looks_whether_it_was_cancelled(returns: bool) -> None:
+async def test_a_thread_handler_can_check_for_cancellation(returns: bool) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
         began = threading.Event()
@@ -84,11 +84,11 @@ async def test_a_thread_looks_whether_it_was_cancelled(returns: bool) -> None:
         async with serving(worker):
             (entry,) = cluster.add("thread")
             await cluster.until(began.is_set)
-            tell(cluster, entry)
+            send_cancel(cluster, entry)
             await cluster.until(lambda: entry.state == ("SUCCEEDED" if returns else "FAILED"))
 
 
-async def test_what_has_not_begun_is_given_back_at_once() -> None:
+async def test_a_cancelled_unstarted_execution_is_released_immediately() -> None:
     async with ScriptedCluster(1) as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
         gate = asyncio.Event()
@@ -105,7 +105,7 @@ async def test_what_has_not_begun_is_given_back_at_once() -> None:
             entries = cluster.add("wait", 2)
             cluster.lease_to(cluster.connections[0], entries)
             await cluster.until(lambda: ran)
-            tell(cluster, entries[1])
+            send_cancel(cluster, entries[1])
             await cluster.until(lambda: cluster.all_messages("release"))
             (release,) = cluster.all_messages("release")
             assert [list(block.execution_ids) for block in release.leases] == [[entries[1].id]]
@@ -130,17 +130,17 @@ async def test_a_lease_that_is_lost_after_the_request_ends_the_handler_without_a
         async with serving(worker):
             (entry,) = cluster.add("stubborn")
             await cluster.until(lambda: contexts)
-            tell(cluster, entry)
+            send_cancel(cluster, entry)
             await cluster.until(lambda: contexts[0].stop_reason is StopReason.CANCELLED)
-            tell(cluster, entry)
-            tell(cluster, entry, worker_pb2.CANCEL_REASON_LEASE_LOST)
+            send_cancel(cluster, entry)
+            send_cancel(cluster, entry, worker_pb2.CANCEL_REASON_LEASE_LOST)
             await cluster.until(lambda: contexts[0].stop_reason is StopReason.LEASE_LOST)
             await cluster.until(lambda: cluster.held_tokens == [])
         assert not cluster.all_messages("ack")
         assert not cluster.all_messages("fail")
 
 
-async def test_a_handler_that_is_replaced_is_told_so_and_reports_nothing() -> None:
+async def test_a_replaced_handler_sees_the_reason_and_reports_nothing() -> None:
     async with ScriptedCluster(1) as cluster:
         worker = Worker(cluster.addresses)
         contexts: list[Context] = []
@@ -153,7 +153,7 @@ async def test_a_handler_that_is_replaced_is_told_so_and_reports_nothing() -> No
         async with serving(worker):
             (entry,) = cluster.add("long")
             await cluster.until(lambda: contexts)
-            tell(cluster, entry, worker_pb2.CANCEL_REASON_REPLACED)
+            send_cancel(cluster, entry, worker_pb2.CANCEL_REASON_REPLACED)
             await cluster.until(lambda: contexts[0].stop_reason is StopReason.REPLACED)
             await cluster.until(lambda: cluster.held_tokens == [])
         assert not cluster.all_messages("ack")

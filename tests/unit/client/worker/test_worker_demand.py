@@ -11,7 +11,7 @@ from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
-class Scene:
+class Setup:
     """A worker with one slot. Its handler "long" returns when a test releases `may_end`."""
 
     def __init__(self, cluster: ScriptedCluster) -> None:
@@ -31,7 +31,7 @@ class Scene:
         return sum(max(0, connection.credit - connection.sent) for connection in self.cluster.connections)
 
     @property
-    def stall_looks(self) -> int:
+    def stall_checks(self) -> int:
         """The number of consecutive checks that found the worker stalled."""
         return self.worker._link._stalls._checks
 
@@ -41,52 +41,52 @@ class Scene:
 
 
 @pytest.fixture
-async def scene(monkeypatch: pytest.MonkeyPatch, clock: WorkerClock) -> AsyncIterator[Scene]:  # noqa: ARG001
+async def setup(monkeypatch: pytest.MonkeyPatch, clock: WorkerClock) -> AsyncIterator[Setup]:  # noqa: ARG001
     monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 0.005)
     async with ScriptedCluster() as cluster:
-        scene = Scene(cluster)
-        async with serving(scene.worker):
-            await cluster.until(lambda: scene.unused_credit)
-            yield scene
-            scene.worker.stop()
+        setup = Setup(cluster)
+        async with serving(setup.worker):
+            await cluster.until(lambda: setup.unused_credit)
+            yield setup
+            setup.worker.stop()
 
 
-async def test_a_full_worker_returns_its_credit_and_the_work_that_waits(scene: Scene) -> None:
-    cluster = scene.cluster
-    await scene.burst()
+async def test_a_stalled_worker_withdraws_its_credit_and_releases_waiting_executions(setup: Setup) -> None:
+    cluster = setup.cluster
+    await setup.burst()
     cluster.nodes[0].idle = True
     long, short = *cluster.add("long"), *cluster.add("short")
     cluster.lease_to(cluster.connections[0], [long, short])
     cluster.nodes[0].idle = False
     await cluster.until(lambda: cluster.released)
-    assert (cluster.released, short.state, scene.unused_credit) == ([short.id], "PENDING", 0)
-    scene.may_end.release()
+    assert (cluster.released, short.state, setup.unused_credit) == ([short.id], "PENDING", 0)
+    setup.may_end.release()
     await cluster.until(lambda: short.state == "SUCCEEDED")
 
 
-async def test_the_credit_of_a_burst_does_not_outlast_it(scene: Scene) -> None:
-    await scene.burst()
-    await scene.cluster.until(lambda: any(credit.withdraw for credit in scene.cluster.all_messages("credit")))
-    await scene.cluster.until(lambda: 1 <= scene.unused_credit <= 2)
+async def test_the_credit_of_a_burst_is_withdrawn_afterwards(setup: Setup) -> None:
+    await setup.burst()
+    await setup.cluster.until(lambda: any(credit.withdraw for credit in setup.cluster.all_messages("credit")))
+    await setup.cluster.until(lambda: 1 <= setup.unused_credit <= 2)
 
 
-async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(scene: Scene, clock: WorkerClock) -> None:
-    cluster = scene.cluster
+async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(setup: Setup, clock: WorkerClock) -> None:
+    cluster = setup.cluster
     cluster.nodes[0].idle = True
     first, second, third = cluster.add("long", 3)
     cluster.lease_to(cluster.connections[0], [first, second])
     await cluster.until(lambda: cluster.released)
     clock.now_s += 0.1
-    scene.may_end.release()
+    setup.may_end.release()
     await cluster.until(lambda: first.state == "SUCCEEDED")
     cluster.lease_to(cluster.connections[0], [second, third])
-    await cluster.until(lambda: scene.stall_looks >= 20 or len(cluster.released) > 1)
+    await cluster.until(lambda: setup.stall_checks >= 20 or len(cluster.released) > 1)
     assert cluster.released == [second.id]
-    await cluster.until(lambda: clock.goes_on() and cluster.released == [second.id, third.id])
+    await cluster.until(lambda: clock.advance() and cluster.released == [second.id, third.id])
 
 
-async def test_hello_names_the_handlers_also_those_registered_later(scene: Scene) -> None:
-    scene.worker.handler("late")(scene.short)
-    await scene.cluster.until(lambda: len(scene.cluster.all_messages("hello")) == 2)
-    named = [(hello.session, list(hello.handlers)) for hello in scene.cluster.all_messages("hello")]
+async def test_hello_names_the_handlers_also_those_registered_later(setup: Setup) -> None:
+    setup.worker.handler("late")(setup.short)
+    await setup.cluster.until(lambda: len(setup.cluster.all_messages("hello")) == 2)
+    named = [(hello.session, list(hello.handlers)) for hello in setup.cluster.all_messages("hello")]
     assert named == [(0, ["long", "short"]), (1, ["late", "long", "short"])]

@@ -16,7 +16,7 @@ from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 from tests.waiting import DEADLINE_S
 
 
-async def test_it_waits_for_running_handlers_gives_back_the_rest_and_says_goodbye() -> None:
+async def test_a_drain_waits_for_running_handlers_releases_the_rest_and_sends_goodbye() -> None:
     async with ScriptedCluster(2) as cluster:
         worker = Worker(cluster.addresses, concurrency=2)
         gate = asyncio.Event()
@@ -50,7 +50,7 @@ async def test_it_waits_for_running_handlers_gives_back_the_rest_and_says_goodby
         assert worker.stats.confirmed == 2
 
 
-async def test_much_that_has_not_begun_is_given_back_in_messages_that_a_node_takes() -> None:
+async def test_many_unstarted_executions_are_released_in_messages_within_the_nodes_limit() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1, grace=timedelta(0))
 
@@ -169,7 +169,7 @@ async def test_a_handler_that_does_not_end_does_not_keep_the_process_from_ending
                 await process.wait()
 
 
-async def test_results_are_confirmed_before_it_leaves() -> None:
+async def test_results_are_confirmed_before_goodbye() -> None:
     async with ScriptedCluster() as cluster:
         (node,) = cluster.nodes
         worker = Worker(cluster.addresses)
@@ -190,7 +190,7 @@ async def test_results_are_confirmed_before_it_leaves() -> None:
         assert cluster.states(entries) == {"SUCCEEDED"}
 
 
-async def test_without_any_node_it_ends_all_the_same() -> None:
+async def test_a_worker_stops_even_if_no_node_is_reachable() -> None:
     worker = Worker(["127.0.0.1:1"])
     async with serving(worker):
         await asyncio.sleep(0)

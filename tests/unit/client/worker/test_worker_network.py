@@ -58,7 +58,9 @@ async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: 
 
 
 @pytest.mark.parametrize("limit", ["session", "half-close timeout"])
-async def test_a_node_that_hangs_while_it_goes_away_is_given_up(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+async def test_the_stream_to_a_node_that_hangs_during_its_shutdown_is_aborted(
+    monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
     monkeypatch.setattr(session, "_AT_RISK_FRACTION", 0.01 if limit == "session" else 100)
     monkeypatch.setattr(streams, "_HALF_CLOSE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
     # Disable the ping timeout, because a load balancer would respond to pings for the hung node.
@@ -84,7 +86,7 @@ async def test_a_node_that_hangs_while_it_goes_away_is_given_up(monkeypatch: pyt
         assert cluster.sessions == {1}
 
 
-async def test_heartbeats_go_on_while_results_wait_for_the_line() -> None:
+async def test_heartbeats_continue_while_results_wait_for_the_send_window() -> None:
     runs: list[int] = []
     async with ScriptedCluster() as cluster, serving(worker_at(cluster.addresses[0], runs)):
         (node,) = cluster.nodes

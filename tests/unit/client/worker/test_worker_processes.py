@@ -59,7 +59,7 @@ def cancel(connection: Connection, entry: Entry, reason: worker_pb2.CancelReason
     connection.send(cancel_execution=message)
 
 
-async def test_a_process_runs_one_execution_after_another_and_tells_how_it_failed(tmp_path: Path) -> None:
+async def test_a_process_is_reused_and_reports_how_it_failed(tmp_path: Path) -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
         worker.handler("pid", process=True)(handlers.write_pid)
@@ -131,7 +131,7 @@ async def test_a_handler_in_a_process_may_use_a_pool_of_processes() -> None:
         assert (entry.state, entry.errors) == ("SUCCEEDED", [])
 
 
-async def test_a_process_that_leaves_a_child_behind_has_ended_all_the_same() -> None:
+async def test_a_process_exit_is_detected_even_if_its_child_keeps_the_pipe_open() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=1)
         worker.handler("fork", process=True)(handlers.fork_and_die)
@@ -142,7 +142,7 @@ async def test_a_process_that_leaves_a_child_behind_has_ended_all_the_same() -> 
         assert entry.errors == ["the handler's process ended with exit code 4"]
 
 
-async def test_what_waits_for_a_process_has_not_begun_and_is_given_back(
+async def test_an_execution_waiting_for_a_process_counts_as_unstarted_and_is_released(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with ScriptedCluster(started_after_ms=50) as cluster:
@@ -168,7 +168,7 @@ async def test_what_waits_for_a_process_has_not_begun_and_is_given_back(
             assert not any(entry.started for entry in entries[1:])
 
 
-async def test_what_waits_for_a_process_begins_when_one_comes_free_and_not_once_the_worker_stops(
+async def test_an_execution_waiting_for_a_process_starts_when_one_is_free_but_not_during_a_drain(
     tmp_path: Path,
 ) -> None:
     async with ScriptedCluster() as cluster:
@@ -190,7 +190,7 @@ async def test_what_waits_for_a_process_begins_when_one_comes_free_and_not_once_
         assert not any(file.exists() for file in files[2:])
 
 
-async def test_a_worker_with_nothing_but_processes_asks_for_as_much_as_they_can_run() -> None:
+async def test_a_worker_with_only_process_handlers_grants_one_credit_per_process() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, processes=3)
         worker.handler("die", process=True)(handlers.die)
@@ -238,7 +238,7 @@ async def test_a_handler_can_terminate_what_it_has_started() -> None:
         threads.close()
 
 
-async def test_a_process_that_is_killed_just_after_it_answered_is_not_used_again() -> None:
+async def test_a_process_killed_just_after_its_outcome_is_not_reused() -> None:
     threads = DaemonThreads(1, "test")
     processes = HandlerProcesses(1, threads)
     stopped, thread_is_free = context(), threading.Event()

@@ -38,7 +38,7 @@ EVERY_KIND = """
 """
 
 
-async def test_every_end_is_recorded_alike(tmp_path: Path) -> None:
+async def test_every_failure_is_reported_the_same_in_every_handler_mode(tmp_path: Path) -> None:
     source = """
         from raftsched.client import PermanentError, Snooze
         class Own(BaseException): ...

@@ -36,7 +36,7 @@ async def test_one_session_spans_a_stream_to_every_node_and_credit_is_spread_ove
         assert not cluster.sessions
 
 
-async def test_what_is_acknowledged_on_a_stream_that_dies_is_acknowledged_again_through_another_node() -> None:
+async def test_acks_on_a_stream_that_dies_are_resent_through_another_node() -> None:
     async with ScriptedCluster(2) as cluster:
         first, second = cluster.nodes
         await second.stop()
@@ -56,7 +56,7 @@ async def test_what_is_acknowledged_on_a_stream_that_dies_is_acknowledged_again_
             assert second.messages("ack")
 
 
-async def test_what_is_given_back_while_no_node_is_connected_is_free_once_one_is(
+async def test_releases_made_while_disconnected_are_sent_after_reconnecting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(session, "_RELEASE_DROPPED_AFTER_S", 0.05)
@@ -70,7 +70,7 @@ async def test_what_is_given_back_while_no_node_is_connected_is_free_once_one_is
             node.idle = True
             entries = cluster.add("wait", 4)
             cluster.lease_to(connection, entries)
-            ask(connection, entries[1], 1)
+            send_cancel(connection, entries[1], 1)
             await cluster.until(lambda: cluster.cancel_answers)
             await node.stop()
             monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
@@ -102,7 +102,7 @@ async def test_a_node_that_restarts_is_joined_again_and_leases_are_kept() -> Non
         assert len(contexts) == 2
 
 
-async def test_a_node_that_asks_for_a_retry_gets_it_until_it_confirms() -> None:
+async def test_an_ack_is_resent_until_the_node_confirms_it() -> None:
     async with ScriptedCluster(1) as cluster:
         (node,) = cluster.nodes
         node.without_quorum = True
@@ -133,7 +133,7 @@ async def test_a_result_that_came_too_late_is_dropped_and_counted(caplog: pytest
         assert any(getattr(record, "executions", None) == [entry.id] for record in caplog.records)
 
 
-async def test_heartbeats_list_what_is_held_and_only_that() -> None:
+async def test_heartbeats_list_exactly_the_current_leases() -> None:
     async with ScriptedCluster(2) as cluster:
         gate = asyncio.Event()
         async with serving(started_worker(cluster, gate, [])):
@@ -146,7 +146,7 @@ async def test_heartbeats_list_what_is_held_and_only_that() -> None:
             await cluster.until(lambda: cluster.held_tokens == [])
 
 
-async def test_handlers_stop_before_a_session_that_cannot_be_renewed_may_end_and_their_results_are_dropped(
+async def test_handlers_stop_before_an_unrenewed_session_can_expire_and_their_results_are_dropped(
     clock: WorkerClock,
 ) -> None:
     async with ScriptedCluster(2, ttl_ms=30_000) as cluster:
@@ -176,7 +176,7 @@ async def test_handlers_stop_before_a_session_that_cannot_be_renewed_may_end_and
             assert contexts[0].cancelled.is_set()
             # The session has survived. Heartbeats omit the lease, so the cluster takes it back and leases it again.
             cluster.renewing = True
-            await cluster.until(lambda: clock.goes_on() and len(contexts) == 2)
+            await cluster.until(lambda: clock.advance() and len(contexts) == 2)
             assert contexts[1].execution_id == entry.id
             assert contexts[1].token > contexts[0].token
         assert not cluster.all_messages("ack")
@@ -206,7 +206,7 @@ async def test_results_that_were_ready_before_a_session_lapsed_are_still_reporte
             node.deaf = False
             await node.start()
             await cluster.until(lambda: done.state == "SUCCEEDED")
-            await cluster.until(lambda: clock.goes_on() and cluster.held_tokens == [])
+            await cluster.until(lambda: clock.advance() and cluster.held_tokens == [])
         assert held.errors == []
 
 
@@ -228,7 +228,7 @@ async def test_a_lost_session_stops_everything_and_a_new_one_begins() -> None:
         assert [hello.session for hello in cluster.all_messages("hello")].count(0) == 2
 
 
-async def test_asked_to_cancel_a_worker_drops_what_has_not_begun_and_keeps_what_has() -> None:
+async def test_a_cancel_query_drops_an_unstarted_execution_and_keeps_a_running_one() -> None:
     async with ScriptedCluster(1) as cluster:
         gate = asyncio.Event()
         contexts: list[Context] = []
@@ -240,10 +240,10 @@ async def test_asked_to_cancel_a_worker_drops_what_has_not_begun_and_keeps_what_
             cluster.lease_to(connection, entries)
             await cluster.until(lambda: contexts)
             for question, entry in enumerate(entries[:2], start=1):
-                ask(connection, entry, question)
-            ask(connection, entries[1], 3)
+                send_cancel(connection, entry, question)
+            send_cancel(connection, entries[1], 3)
             await cluster.until(lambda: len(cluster.cancel_answers) == 3)
-            assert [(answer.question, answer.begun) for answer in cluster.cancel_answers] == [
+            assert [(reply.question, reply.begun) for reply in cluster.cancel_answers] == [
                 (1, True),
                 (2, False),
                 (3, False),
@@ -253,7 +253,7 @@ async def test_asked_to_cancel_a_worker_drops_what_has_not_begun_and_keeps_what_
         assert [context.execution_id for context in contexts] == [entries[0].id, entries[2].id]
 
 
-async def test_what_was_refused_before_its_lease_arrived_does_not_begin() -> None:
+async def test_an_execution_cancelled_before_its_lease_arrives_never_starts() -> None:
     async with ScriptedCluster(1) as cluster:
         gate = asyncio.Event()
         gate.set()
@@ -264,7 +264,7 @@ async def test_what_was_refused_before_its_lease_arrived_does_not_begin() -> Non
             cluster.nodes[0].idle = True
             entries = cluster.add("wait", 2)
             entries[0].token = 7
-            ask(connection, entries[0], 1)
+            send_cancel(connection, entries[0], 1)
             await cluster.until(lambda: cluster.cancel_answers)
             assert not cluster.cancel_answers[0].begun
             cluster.lease_to(connection, entries, token=7)
@@ -272,21 +272,21 @@ async def test_what_was_refused_before_its_lease_arrived_does_not_begin() -> Non
         assert [context.execution_id for context in contexts] == [entries[1].id]
 
 
-async def test_a_cancel_that_is_no_question_stops_the_handler() -> None:
+async def test_a_cancel_without_a_question_stops_the_handler() -> None:
     async with ScriptedCluster(1) as cluster:
         contexts: list[Context] = []
         async with serving(started_worker(cluster, asyncio.Event(), contexts)):
             (entry,) = cluster.add("wait")
             await cluster.until(lambda: contexts)
             (connection,) = cluster.connections
-            ask(connection, entry, 0, worker_pb2.CANCEL_REASON_RUN_TIMEOUT)
+            send_cancel(connection, entry, 0, worker_pb2.CANCEL_REASON_RUN_TIMEOUT)
             await cluster.until(lambda: contexts[0].stop_reason is StopReason.RUN_TIMEOUT)
             await cluster.until(lambda: cluster.held_tokens == [])
         assert not cluster.all_messages("ack")
         assert not cluster.all_messages("fail")
 
 
-async def test_a_node_that_is_going_away_is_left_and_the_others_go_on() -> None:
+async def test_a_worker_closes_the_stream_to_a_draining_node_and_continues_with_the_others() -> None:
     async with ScriptedCluster(2) as cluster:
         gate = asyncio.Event()
         contexts: list[Context] = []
@@ -305,7 +305,7 @@ async def test_a_node_that_is_going_away_is_left_and_the_others_go_on() -> None:
             await cluster.until(lambda: cluster.states([*entries, *more]) == {"SUCCEEDED"})
 
 
-async def test_a_node_that_goes_on_going_away_is_not_stormed() -> None:
+async def test_reconnects_to_a_draining_node_back_off() -> None:
     async with ScriptedCluster(1) as cluster:
         (node,) = cluster.nodes
         node.leaving = True
@@ -319,7 +319,7 @@ async def test_a_node_that_goes_on_going_away_is_not_stormed() -> None:
 
 
 @pytest.mark.parametrize("responds_after_s", [0.0, 0.25], ids=["at once", "after two intervals"])
-async def test_a_node_that_hangs_while_another_answers_is_connected_anew(responds_after_s: float) -> None:
+async def test_the_stream_to_a_hung_node_is_reopened_while_another_node_responds(responds_after_s: float) -> None:
     async with ScriptedCluster(2, heartbeat_ms=100) as cluster:
         cluster.nodes[1].renews_after_s = responds_after_s
         async with serving(Worker(cluster.addresses)):
@@ -333,7 +333,7 @@ async def test_a_node_that_hangs_while_another_answers_is_connected_anew(respond
         assert len([hello for hello in cluster.all_messages("hello") if hello.session == 0]) == 1
 
 
-def ask(
+def send_cancel(
     connection: Connection,
     entry: Entry,
     question: int,
@@ -344,7 +344,7 @@ def ask(
     connection.send(cancel_execution=cancel)
 
 
-async def test_a_node_that_dies_while_its_stream_waits_for_another_to_open_the_session_stops_no_worker(
+async def test_a_worker_survives_a_node_that_dies_while_its_stream_waits_for_the_opening_lock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(streams, "_WELCOME_TIMEOUT_S", 1.0)
@@ -361,7 +361,7 @@ async def test_a_node_that_dies_while_its_stream_waits_for_another_to_open_the_s
             await cluster.until(lambda: asked.connections)
 
 
-async def test_a_worker_goes_over_to_the_cluster_that_replaced_its_own(
+async def test_a_worker_switches_to_the_cluster_that_replaced_its_own(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(link, "_CLUSTER_GONE_AFTER_S", 0.1)

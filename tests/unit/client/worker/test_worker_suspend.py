@@ -9,7 +9,7 @@ from raftsched.client.worker import suspend
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
-async def test_handlers_stop_on_waking_without_a_word_from_the_cluster(
+async def test_handlers_stop_after_a_long_suspend_without_a_message_from_the_cluster(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     real, asleep_s = suspend._total_suspended_s, 0.0
