@@ -4,7 +4,6 @@ from collections import Counter
 
 import pytest
 
-from raftsched.state.commands import pause
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import rows
 from tests.reference import trial
@@ -25,7 +24,7 @@ def test_the_ten_rules_hold_while_every_intention_is_drawn() -> None:
 
 
 def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pause, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
+    monkeypatch.setattr(pausing, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
     fault = next(fault for seed in range(PLANTED_FROM, 100) if (fault := trial.run(seed).faults.get(6)))
     assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
     assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))

@@ -67,7 +67,7 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".concurrency_key")
     if bool(key) != bool(profile.concurrency_limit):
-        raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
+        raise InvalidField("must be set together with concurrency_limit", field=".concurrency_key")
     return common
 
 
@@ -79,7 +79,7 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
         if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
             raise InvalidField("is too long", field=f".{name}")
     if profile.jitter_around and not profile.jitter_ms:
-        raise InvalidField("goes with jitter_ms, and not without", field=".jitter_around")
+        raise InvalidField("requires jitter_ms", field=".jitter_around")
     for name, low, high in (
         ("priority", 0, limits.PRIORITY_MAX),
         ("max_attempts", 1, limits.MAX_ATTEMPTS_MAX),
@@ -99,13 +99,13 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
         ("backoff", 0, job_pb2.BACKOFF_LINEAR),
     ):
         if not low <= getattr(profile, name) <= high:
-            raise InvalidField(f"is not from {low} to {high}", field=f".{name}")
+            raise InvalidField(f"must be from {low} to {high}", field=f".{name}")
     for name in ("multiplier", "backoff_jitter"):
         if not math.isfinite(getattr(profile, name)):
             raise InvalidField("is not a number", field=f".{name}")
     for name, allowed in _POLICIES.items():
         if getattr(profile, name) not in allowed:
-            raise InvalidField("is not a policy that can be carried out", field=f".{name}")
+            raise InvalidField("is not a valid policy", field=f".{name}")
     return profile
 
 
@@ -117,7 +117,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
     except DecodeError:
         raise InvalidField("cannot be read", field=field) from None
     if bool(schedule.expression) == bool(schedule.every_ms):
-        raise InvalidField("is not either an expression or an interval", field=field)
+        raise InvalidField("must have either an expression or an interval", field=field)
     if not 0 <= schedule.end_ms < MAX_DUE_MS:
         raise InvalidField("is out of range", field=f"{field}.end_ms")
     if schedule.expression:

@@ -77,7 +77,7 @@ def check(
         if rule or job.upstreams or job.upstream_positions:
             if rule not in _RULES or not (job.upstreams or job.upstream_positions) or job.schedule:
                 raise InvalidField(
-                    "is not a rule with jobs that it is about, or there is a schedule beside it",
+                    "needs a valid rule and at least one upstream, and cannot be combined with a schedule",
                     field=f"jobs[{number}].dependencies",
                 )
             rules[number] = rule
@@ -156,7 +156,7 @@ def _edges(
             raise InvalidField("is not one of the jobs", field=f"{where}.upstream_positions")
         if len(ids) + len(positions) > limits.UPSTREAMS_MAX_COUNT:
             raise InvalidField(
-                f"{len(ids) + len(positions)} are too many; at most {limits.UPSTREAMS_MAX_COUNT} are right",
+                f"has {len(ids) + len(positions)} upstreams; at most {limits.UPSTREAMS_MAX_COUNT} are allowed",
                 field=f"{where}.job_ids",
                 limit=str(limits.UPSTREAMS_MAX_COUNT),
             )
@@ -164,7 +164,7 @@ def _edges(
         total += len(ids) + len(positions)
     if total > limits.EDGES_MAX_COUNT:
         raise InvalidField(
-            f"the jobs have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are right at once",
+            f"the jobs have {total:,} dependencies in total; one call allows at most {limits.EDGES_MAX_COUNT:,}",
             field="jobs",
             limit=str(limits.EDGES_MAX_COUNT),
         )

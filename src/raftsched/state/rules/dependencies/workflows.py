@@ -20,11 +20,11 @@ def check(command: command_pb2.CreateJobs) -> None:
     if not command.nodes:
         return
     if len(command.nodes) != len(command.jobs):
-        raise InvalidField(f"holds {len(command.nodes)} names for {len(command.jobs)} jobs", field="nodes")
+        raise InvalidField(f"has {len(command.nodes)} names for {len(command.jobs)} jobs", field="nodes")
     names: set[str] = set()
     for number, name in enumerate(command.nodes):
         if not name or len(name) > limits.NODE_NAME_MAX_LENGTH or name in names:
-            raise InvalidField("is empty, too long, or not the first of that name", field=f"nodes[{number}].name")
+            raise InvalidField("is empty, too long, or a duplicate", field=f"nodes[{number}].name")
         names.add(name)
 
 

@@ -39,7 +39,7 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
     removed = due.remove_named(context, [key_of(context, job_key, job_row) for job_key, job_row in jobs])
     if len(removed) != len(jobs):
         named = ", ".join(str(keys.unpack_id(job_key)) for job_key, _ in jobs[:_NAMED_IN_ERROR])
-        raise ImpossibleState(f"jobs wait but are not in the due index, of these: {named}")
+        raise ImpossibleState(f"some of these waiting jobs are missing from the due index: {named}")
     for job_key, _ in jobs:
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
 

@@ -1,6 +1,6 @@
 """Stores workflow operations, and schedules them in the dependency work queue.
 
-A workflow operation (the message Walk) applies one action, such as a pause, to each step of a workflow over several log
+A workflow operation applies one action, such as a pause, to each step of a workflow over several log
 entries. Its row records its position. commands/workflow_operations.py runs it. The retirement of a replaced or pruned
 job is such an operation too; see rules/replacement/.
 """

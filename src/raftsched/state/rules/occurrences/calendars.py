@@ -84,7 +84,7 @@ def _as_value(value: bytes) -> Calendar:
             [(_ms(window.start), _ms(window.end)) for window in message.windows],
         )
     except ValueError as error:
-        raise ImpossibleState(f"calendar {message.name} holds what is no date") from error
+        raise ImpossibleState(f"calendar {message.name} contains an invalid date") from error
 
 
 def _ms(moment: Timestamp) -> int:

@@ -1,4 +1,4 @@
-"""Marks a recurring job COMPLETED when its schedule has run out or it has reached `max_runs`, which frees its name."""
+"""Completes a recurring job when its schedule has run out or it has reached `max_runs`. This frees its name."""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import catch_up

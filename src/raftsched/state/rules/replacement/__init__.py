@@ -56,8 +56,9 @@ Elsewhere in the state machine:
 
 Outside the state machine:
 
-* `api/apply/plans.py` decides that a job must be replaced, and `api/apply/stages.py` orders an apply's commands.
-* `cli/jobs/ending_order.py` orders the jobs that one command line cancels or deletes.
-* The API's lists of executions and occurrences for a name include its predecessors, which they find through
-  `store/jobs/predecessors.py`.
+* `api/apply/jobs.py` and `api/apply/workflows.py` decide what must be replaced. `api/apply/stages.py` orders the
+  commands of one apply.
+* `cli/jobs/cancel_order.py` orders the jobs that one command line cancels or deletes.
+* The API's lists by name include the name's predecessors: see `state/queries/jobs.py` for jobs, and
+  `api/workflows/reads.py` for workflows. `store/jobs/predecessors.py` finds them.
 """

@@ -30,7 +30,7 @@ def apply_named(
     """
     known = pinned_ids(context.writer, naming.request)
     if known not in (None, naming.jobs):
-        raise OutcomeUnknown("Another copy of this request was carried out meanwhile; repeat it to get that answer.")
+        raise OutcomeUnknown("A duplicate of this request was applied concurrently; retry to get its result.")
     result = apply(context, operation)
     if known is None and not isinstance(result, CancelNeedsWorker | KeyConflict):
         idempotency_keys.put(context, _key(naming.request), naming.jobs)

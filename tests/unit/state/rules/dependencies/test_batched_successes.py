@@ -1,4 +1,4 @@
-"""Successes that are told in blocks start the same runs as they do one by one, and cost far less."""
+"""The fast paths for successes start the same runs as the reference path, at a much lower cost."""
 
 import random
 from contextlib import closing
@@ -22,7 +22,7 @@ OVERLAPS = (job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.O
 
 
 def run_of(node: Node, execution: int) -> tuple[int, ...]:
-    """Stands in for an execution's id, which depends on the order of starts."""
+    """Identifies an execution independently of its id, which depends on the order of starts."""
     if not execution:
         return ()
     row = node.execution(execution)
@@ -63,7 +63,7 @@ def history(node: Node, seed: int) -> list[object]:
             elif luck < 0.9:
                 by_token.setdefault(graphs.held.pop(execution), []).append(execution)
         for token, executions in by_token.items():
-            # Successes of different ticks race for the overlap policy, so they come in a known order.
+            # Successes of different ticks race for the overlap policy, so they are reported in a fixed order.
             for time_ms in sorted({node.execution(one).scheduled_for_ms for one in executions}):
                 node.ack(token, [one for one in executions if node.execution(one).scheduled_for_ms == time_ms])
         change = chance.choice((command_pb2.PauseJob, command_pb2.ResumeJob, command_pb2.CancelJob))

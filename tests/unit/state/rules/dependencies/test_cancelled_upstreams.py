@@ -1,4 +1,4 @@
-"""Recurring upstreams that will not run again: they count as skipped, so that nobody waits for them for ever."""
+"""A recurring upstream that will never run again counts as skipped, so that no downstream waits forever."""
 
 from typing import Any
 
@@ -31,7 +31,7 @@ def world(node: Node) -> Graph:
 
 
 def recurring(world: Graph, **settings: Any) -> int:
-    """A job that runs each minute from the next one on, with an attempt each."""
+    """Creates a job that runs every minute, starting in a minute, with one attempt per tick."""
     first_ms = world.node.now_ms + MINUTE_MS
     (job,) = world.node.create(every_ms=MINUTE_MS, due_ms=first_ms, max_attempts=1, overlap=ALLOW, **settings)
     return job
@@ -44,7 +44,7 @@ def next_minute(world: Graph) -> int:
 
 
 def end(world: Graph, job: int, *, delete: bool) -> None:
-    """What of it is ready is dropped by its worker first."""
+    """Cancels or deletes the job, after its worker has released its executions."""
     for execution in world.take().get(job, []):
         world.node.release(world.held.pop(execution), [execution])
     command = command_pb2.DeleteJob(job=job) if delete else command_pb2.CancelJob(job=job)
@@ -66,7 +66,7 @@ def test_a_cancelled_upstream_among_several_counts_as_skipped_at_each_tick(
 ) -> None:
     stays, goes = recurring(world), recurring(world)
     (join,) = world.create([[]], outside={0: [stays, goes]}, rules={0: rule})
-    # One that both have ended in, one in which the one that goes has yet to run, and one that begins later.
+    # Three ticks: one that both upstreams finish, one that is pending in the cancelled upstream, and a later one.
     before = next_minute(world)
     world.finish(stays)
     world.finish(goes)
@@ -114,7 +114,7 @@ def test_losing_the_last_recurring_upstream_fails_the_job_and_its_downstreams(wo
 
 
 def test_an_instance_that_may_yet_run_is_waited_for(world: Graph) -> None:
-    """Though the job in the middle begins no other."""
+    """The middle job gets no new instances, but its existing instance may still run."""
     ticks, other = recurring(world), recurring(world)
     (gate,) = world.node.create(due_ms=world.node.now_ms + 5 * MINUTE_MS)
     (middle,) = world.create([[]], outside={0: [ticks, gate]})
@@ -123,7 +123,7 @@ def test_an_instance_that_may_yet_run_is_waited_for(world: Graph) -> None:
     world.finish(ticks)
     world.finish(other)
     world.drain()
-    # The instance of the one below begins before, and after, the upstream is gone.
+    # The last job's instance is created before the upstream is gone in one case, and afterwards in the other.
     alone = next_minute(world)
     world.finish(ticks)
     world.drain()

@@ -1,4 +1,4 @@
-"""Upstreams that skip a tick: each instance that begins comes to an end, for a bounded amount of work."""
+"""Upstreams that skip a tick: every instance still finishes, and the work is bounded."""
 
 import random
 

@@ -91,7 +91,7 @@ def test_a_cancelled_upstream_counts_as_skipped(world: Graph, rule: int, state: 
     world.node.advance(2_000)
     world.finish(kept)
     assert world.state(join) == state
-    # One that is cancelled already when it is named.
+    # The same result if the upstream is already cancelled when the downstream is created.
     (late,) = world.create([[]], outside={0: [kept, dropped]}, rules={0: rule})
     assert world.state(late) == state
     world.node.check()
@@ -101,7 +101,7 @@ def test_a_failure_propagates_and_a_successful_replay_revives_the_downstreams(wo
     top, left, right, bottom, free = world.create([[], [0], [0], [1, 2], [1]], rules={4: ALL_DONE})
     dead = world.finish(top, fail=True)
     assert [world.state(job) for job in (left, right, bottom)] == [UPSTREAM_FAILED] * 3
-    # For it the failure is an end like any other.
+    # Under the rule `all_done`, a failure counts like any other outcome.
     assert (world.state(free), world.fired(free)) == (FIRED, 1)
     world.node.do(replay(dead))
     world.node.do(replay(dead))
@@ -145,7 +145,7 @@ def test_two_failed_upstreams_must_both_be_replayed(world: Graph) -> None:
 
 
 def test_a_new_job_does_not_count_a_known_outcome_twice(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is created while the others that wait for that end are still being told."""
+    """The job is created while the upstream's other downstreams are still being notified."""
     monkeypatch.setattr(work_queue, "MAX_STEPS", 10)
     (other,) = world.node.create(due_ms=world.node.now_ms + 60_000)
     top, *_ = world.create([[], *([[0]] * 100)])
@@ -182,7 +182,7 @@ def test_a_duplicate_outcome_counts_once(world: Graph) -> None:
     assert world.state(join) == BLOCKED
     world.finish(second)
     assert world.fired(join) == 1
-    # A second run of an upstream that has succeeded starts nothing again.
+    # A duplicate acknowledgement of the upstream's success starts nothing.
     world.node.do(ack)
     assert world.fired(join) == 1
 
@@ -217,9 +217,9 @@ def test_the_first_of_a_completion_and_a_cancel_in_one_entry_wins(world: Graph, 
     dropped = cancel_command(top, {execution: token})
     results = world.node.batch(*((dropped, ack) if cancel_first else (ack, dropped)))
     world.drain()
-    # The answers tell which.
+    # The results show which command won.
     if cancel_first:
-        assert [type(result).__name__ for result in results] == ["JobCancelled", "Settled"]
+        assert [type(result).__name__ for result in results] == ["JobCancelled", "Acknowledged"]
         assert list(results[1].stale) == [execution]  # type: ignore[union-attr]
         assert [world.state(job) for job in (join, strict)] == [FIRED, UPSTREAM_FAILED]
     else:
@@ -237,7 +237,7 @@ def test_a_join_of_500_with_ten_failures_runs_once(node: Node) -> None:
         (execution,) = held[job]
         if execution not in failing:
             ack = ack_command(world.held[execution], [execution])
-            # As when a leader dies between the two: the command is proposed again, later.
+            # The command is duplicated, as when it is proposed again after a leader change.
             node.batch(ack, ack)
             if number % 97 == 0:
                 node.machine.commit()
@@ -262,7 +262,7 @@ def test_a_fan_out_is_notified_in_bounded_steps(world: Graph, monkeypatch: pytes
     assert 0 < counts[0] <= 100
     while world.work():
         if len(counts) % 3 == 0:
-            # What is left of the list is in the store.
+            # The rest of the work queue is in the store, so it survives a restart.
             world.node.machine.commit()
             world.node.reopen()
         world.node.tick()
@@ -303,7 +303,7 @@ def test_a_store_without_edges_is_not_touched(node: Node) -> None:
 def test_deleted_jobs_leave_no_dependency_rows(world: Graph) -> None:
     top, middle, bottom = world.create([[], [0], [1]], rules={2: NONE_FAILED}, names=["a", "b", "c"])
     world.node.do(command_pb2.DeleteJob(job=middle))
-    # It was told that the one above it had been skipped.
+    # The deleted upstream counts as skipped.
     assert world.fired(bottom) == 1
     world.finish(bottom)
     world.finish(top)
@@ -318,7 +318,7 @@ def test_deleted_jobs_leave_no_dependency_rows(world: Graph) -> None:
 
 
 def test_replicas_agree_after_deletions_and_restarts(world: Graph, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Deletions, too, leave every replica with the same rows, wherever it has been opened again."""
+    """Replicas have the same rows after deletions, no matter when each was restarted."""
     for _ in range(2):
         jobs = world.create([[], [0]], names=["a", "b"])
         for job in jobs:
@@ -420,11 +420,11 @@ def test_a_lease_lists_the_upstream_executions(world: Graph) -> None:
     node.ack(sides.token, sides.executions)
     last = node.lease(world.session)
     assert upstreams_in(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
-    # As often as it is leased.
+    # A second lease lists the same upstreams.
     node.release(last.token, last.executions)
     last = node.lease(world.session)
     assert upstreams_in(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
-    # And outside of a workflow, without names; those that never had an execution are left out.
+    # Outside a workflow, upstreams have no step names.
     (waiting,) = node.create(due_ms=node.now_ms + 1_000)
     node.do(cancel(waiting))
     world.create([[]], outside={0: [waiting, left]}, rules={0: ALL_DONE})
@@ -450,7 +450,7 @@ def test_a_lease_lists_a_bounded_number_of_upstreams(world: Graph) -> None:
 def test_a_node_that_restarts_while_a_graph_is_deleted_agrees_with_the_others(
     world: Graph, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whether jobs depend on others is known in memory: it has to be what the store says at every entry."""
+    """The cached flag `has_edges` must agree with the store after every entry."""
     monkeypatch.setattr(work_queue, "MAX_STEPS", 1)
     node = world.node
     first, another = node.create(2)

@@ -1,4 +1,4 @@
-"""Graphs under recurring jobs: an instance for each tick."""
+"""Dependency graphs with recurring roots, which have one instance per tick."""
 
 import pytest
 
@@ -48,7 +48,7 @@ def test_a_downstream_runs_once_for_each_successful_tick(world: Graph) -> None:
         assert world.state(below) == BLOCKED
     failed_ms = (expected[0] + 2) * MINUTE_MS
     assert world.node.skipped(below) == [(failed_ms, failed_ms, 1, UPSTREAM)]
-    # What ran well is not kept.
+    # Only the failed tick's instance is kept.
     assert kept(world, below) == 1
     world.node.check()
 
@@ -74,7 +74,7 @@ def test_a_replay_of_a_tick_revives_its_instance_alone(world: Graph) -> None:
     world.finish(last)
     assert world.times(last) == [minute + 1, minute]
     assert instance_rows(world, below) == instance_rows(world, last) == 0
-    # What came to its end is not run again, whatever is replayed or repeated.
+    # A completed instance does not run again after a duplicate replay.
     world.node.do(replay)
     world.run_all()
     assert [world.fired(job) for job in (below, last)] == [2, 2]
@@ -98,12 +98,12 @@ def test_a_revived_upstream_does_not_rerun_a_closed_instance(world: Graph) -> No
     middle, anyhow = world.create([[], [0]], outside={0: [first, second]}, rules={1: ALL_DONE})
     next_minute(world)
     dead = world.finish(first, fail=True)
-    # For it the middle one has failed.
+    # This job counts the middle job as failed.
     world.finish(anyhow)
     assert kept(world, anyhow) == 0
     world.node.do(command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids([dead])))
     world.finish(first)
-    # The middle one waits again, fails again, is revived again, and runs.
+    # The middle job is revived, fails again, is revived again, and runs.
     dead = world.finish(second, fail=True)
     assert world.fired(anyhow) == 1
     world.node.do(command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids([dead])))
@@ -183,7 +183,7 @@ def test_the_number_of_kept_instances_is_bounded(world: Graph, monkeypatch: pyte
     assert kept(world, join) == 10
     dropped = [minute * MINUTE_MS for minute in minutes[:15]]
     assert world.node.skipped(join) == [(ms, ms, 1, UPSTREAM) for ms in dropped]
-    # The others come too late for these, and in time for those that are kept.
+    # The second upstream is too late for the dropped instances, but in time for those that are kept.
     while world.take().get(second):
         world.finish(second)
     assert world.times(join) == minutes[15:]
@@ -233,7 +233,7 @@ def test_a_failed_instance_is_kept_for_its_replay(world: Graph) -> None:
 
 
 def test_a_job_with_a_recurring_upstream_is_recurring_for_its_downstreams(world: Graph) -> None:
-    """Also where it is named only later, and whatever its own row says."""
+    """The middle job has no schedule, and gets its downstream only after its creation."""
     ticks = recurring(world)
     (middle,) = world.create([[]], outside={0: [ticks]})
     (last,) = world.create([[]], outside={0: [middle]})

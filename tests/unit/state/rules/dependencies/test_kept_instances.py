@@ -1,4 +1,4 @@
-"""Of the instances of a job that follows recurring ones so many are kept: what becomes of the others."""
+"""The bound on a recurring dependent job's instances, and what happens to those that are dropped."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Jobs that run for each tick of others: their overlap policies, and their pauses."""
+"""Overlap policies and pauses of dependent jobs with recurring upstreams."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def test_skip_allows_one_run_at_a_time_and_notifies_the_downstreams(world: Graph
     first, second = tick(world, ticks), tick(world, ticks)
     assert world.times(below) == [first]
     assert skipped(world, below) == [(second, OVERLAP)]
-    # Its instance has ended, as skipped.
+    # The skipped instance still counts as an outcome for the next job.
     assert world.times(after) == [second]
     world.finish(below)
     third = tick(world, ticks)
@@ -149,7 +149,7 @@ def test_upstreams_cancelled_during_a_pause_are_noticed_after_the_resume(world: 
     assert (world.state(below), world.state(after)) == (rows.JOB_BLOCKED_PAUSED, BLOCKED)
     resume(world, below)
     assert (world.state(below), world.state(after)) == (UPSTREAM_FAILED, UPSTREAM_FAILED)
-    # What had been let run does.
+    # The instance whose rule was met during the pause still runs.
     world.run_all()
     assert world.times(below) == world.times(after) == [minute]
 

@@ -1,4 +1,4 @@
-"""Random graphs, driven at random, against a model that knows every job at once."""
+"""Drives random dependency graphs at random, and compares them with a model that sees all jobs at once."""
 
 import random
 import tempfile
@@ -18,14 +18,14 @@ S, F, K = "succeeded", "failed", "skipped"
 
 
 class Model:
-    """What must follow from how the executions have ended, as a fixed point over the whole graph."""
+    """Derives every job's expected state from the executions' outcomes, as a fixed point over the graph."""
 
     def __init__(self, upstreams: list[list[int]], rules: dict[int, Rule]) -> None:
         self.upstreams = upstreams
         self.rules = rules
         self.fired = {number for number, of_node in enumerate(upstreams) if not of_node}
         self.cancelled: set[int] = set()
-        # Of those that fired: how the newest execution that has ended ended.
+        # The outcome of the newest finished execution of each job that has fired.
         self.ended: dict[int, str] = {}
 
     def verdict(self, number: int) -> Verdict:
@@ -46,7 +46,7 @@ class Model:
         return F if self.memo[number] is Verdict.NEVER else None
 
     def evaluate(self) -> None:
-        """Upstreams come first in the numbering, so one pass in order is enough."""
+        """Evaluates all rules. Upstreams have lower numbers, so one pass in order suffices."""
         self.memo: dict[int, Verdict] = {}
         for number in range(len(self.upstreams)):
             if number not in self.fired and number not in self.cancelled:
@@ -63,7 +63,7 @@ class Model:
 
 
 def random_graph(rng: random.Random, count: int, shape: str) -> tuple[list[list[int]], dict[int, Rule]]:
-    """Upstreams before downstreams."""
+    """Returns each job's upstreams and the jobs' rules. Upstreams have lower numbers than their downstreams."""
     upstreams: list[list[int]] = []
     for number in range(count):
         if shape == "chain":
@@ -104,7 +104,7 @@ def test_a_graph_does_what_its_rules_say(seed: int, count: int, shape: str) -> N
 
 
 def _act(rng: random.Random, world: Graph, model: Model, jobs: list[int]) -> None:
-    """Lets something happen, now and then twice."""
+    """Performs one random action, and sometimes duplicates its command."""
     node = world.node
     action = rng.random()
     if action < 0.75:
@@ -148,7 +148,7 @@ def test_10_000_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path) -> 
         rng.sample(range(max(0, number - 300), number), min(number, rng.choice((1, 2, 2, 5, 8)))) if number % 50 else []
         for number in range(10_000)
     ]
-    # And in the middle of it 500 to one, and one to 500.
+    # In the middle of the graph are a fan-in of 500 and a fan-out of 500.
     upstreams[5_000] = list(range(4_500, 5_000))
     for number in range(5_001, 5_501):
         upstreams[number] = [5_000]
@@ -178,20 +178,22 @@ def test_10_000_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path) -> 
 
 
 class TickModel:
-    """Graphs under recurring jobs: what must follow for each job and tick, from the ends in the order they came."""
+    """Derives the expected state of each job and tick in a recurring graph, from the outcomes in their order of
+    arrival.
+    """
 
     def __init__(self, upstreams: list[list[int]], rules: dict[int, Rule], recurring: list[bool]) -> None:
         self.upstreams, self.rules, self.recurring = upstreams, rules, recurring
-        # By job and tick (0: of a job that runs once), how it ended; of these, what has started.
+        # The outcomes by (job, tick). The tick of a one-off is 0.
         self.ended: dict[tuple[int, int], str] = {}
-        # An instance begins with the first of its recurring upstreams to end, whatever becomes of that.
+        # An instance is created by the first outcome of any recurring upstream, even if that outcome is later undone.
         self.begun: set[tuple[int, int]] = set()
         self.started: set[tuple[int, int]] = set()
         self.unmet: set[tuple[int, int]] = set()
         self.paused: set[int] = set()
 
     def evaluate(self, ticks: list[int]) -> None:
-        """Upstreams come first, so one pass over the jobs is enough."""
+        """Evaluates all rules. Upstreams have lower numbers, so one pass in order suffices."""
         for number, of_node in enumerate(self.upstreams):
             if not of_node:
                 continue
@@ -232,7 +234,7 @@ def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed
     roots = rng.randrange(1, 4)
     upstreams = [[] if at < roots else rng.sample(range(at), min(at, rng.randrange(1, 4))) for at in range(count)]
     rules = {number: rng.choice(list(Rule)) for number, of_node in enumerate(upstreams) if of_node}
-    # Roots are recurring, or run once; so is what depends on one that is.
+    # A root is recurring or a one-off at random. Any other job is recurring if one of its upstreams is.
     recurring = [rng.random() < 0.7 for _ in range(roots)] + [False] * (count - roots)
     for number in range(roots, count):
         recurring[number] = any(recurring[upstream] for upstream in upstreams[number])
@@ -265,7 +267,7 @@ def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed
             _pause_or_resume(world, model, jobs, number)
         world.drain()
         model.evaluate(ticks)
-        # What has come to its end is not kept.
+        # Completed instances are not kept.
         while world.take():
             _end_one(rng, world, model, jobs)
             world.drain()
@@ -276,7 +278,7 @@ def test_a_graph_under_recurring_jobs_does_what_its_rules_say_for_each_tick(seed
 
 
 def _end_one(rng: random.Random, world: Graph, model: TickModel, jobs: list[int]) -> None:
-    """Ends an execution, or replays one that failed and whose failure starts nothing, now and then twice."""
+    """Finishes an execution, or replays a dead letter whose failure starts no job. Sometimes duplicates the command."""
     node = world.node
     held = world.take()
     if not held:

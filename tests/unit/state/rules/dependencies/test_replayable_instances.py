@@ -39,7 +39,7 @@ def chain(world: Graph, length: int) -> list[int]:
 
 
 def outage(world: Graph, succeeding: Sequence[int], failing: int) -> list[int]:
-    """The dead letters of a job that fails in each tick."""
+    """Makes a job fail at every tick, and returns its dead letters."""
     dead = []
     for _ in range(TICKS):
         next_minute(world)
@@ -62,7 +62,10 @@ def minutes_of(world: Graph, executions: Sequence[int]) -> list[int]:
 
 
 def aside(world: Graph, job: int) -> int:
-    """The number of instances that are set aside. Checks the count of the others, and the lists."""
+    """Returns the number of instances that are set aside.
+
+    Also verifies the stored count and the ASIDE and LATE lists.
+    """
     job_key, table = keys.pack_id(job), dict(world.node.table("waits"))
     own = {key[keys.ID_BYTES :]: value for key, value in table.items() if key.startswith(job_key)}
     counted = Kept.unpack(own.pop(keys.LAST_ID, Kept().pack())).count
@@ -88,7 +91,7 @@ def test_old_replays_get_their_results_and_bring_back_the_steps_behind(world: Gr
     leased = world.node.lease(world.session)
     assert [upstream.execution for _, (upstream,) in leased.upstreams] == results
     world.node.ack(leased.token, leased.executions)
-    # New ticks come while the last step waits for the step before it.
+    # New ticks arrive while the last step waits for its upstream.
     minutes += [tick(world, root) for _ in range(BOUND + 1)]
     world.run_all()
     assert [sorted(world.times(job)) for job in behind] == [minutes, minutes]
@@ -134,7 +137,7 @@ def test_old_instances_are_dropped_once_no_replay_is_possible(
     assert [aside(world, job) for job in jobs[1:]] == [TICKS - BOUND] * 3
     give_up(world, dead)
     world.drain()
-    # A cancelled job keeps its own rows until it is removed.
+    # A cancelled job keeps its instance rows until it is deleted.
     live = jobs[failing + 1 :] if give_up is _cancel_job else jobs[1:]
     assert not any(aside(world, job) for job in live)
 
@@ -214,17 +217,17 @@ def _small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_small_steps")
-@pytest.mark.parametrize("news", ["ended", "gone", "left out"])
-def test_an_event_for_all_instances_is_applied_in_steps(world: Graph, tmp_path: Path, news: str) -> None:
+@pytest.mark.parametrize("event", ["ended", "gone", "excluded"])
+def test_an_event_for_all_instances_is_applied_in_steps(world: Graph, tmp_path: Path, event: str) -> None:
     node, root = world.node, recurring(world)
-    every_ms = 0 if news == "ended" else MINUTE_MS
+    every_ms = 0 if event == "ended" else MINUTE_MS
     (other,) = node.create(every_ms=every_ms, due_ms=node.now_ms + MINUTE_MS, catch_up=job_pb2.CATCH_UP_POLICY_NONE)
     joins = world.create([[], []], outside={0: [root, other], 1: [root, other]}, rules={0: NONE_FAILED, 1: NONE_FAILED})
     pause(world, other)
     minutes = [tick(world, root) for _ in range(TICKS)]
     node.advance(MINUTE_MS // 2)
-    node.do(command_pb2.CancelJob(job=other) if news == "gone" else command_pb2.ResumeJob(job=other))
-    if news == "ended":
+    node.do(command_pb2.CancelJob(job=other) if event == "gone" else command_pb2.ResumeJob(job=other))
+    if event == "ended":
         world.finish(other)
     node.fire()
     started = 0

@@ -1,4 +1,4 @@
-"""Retention keeps a success for as long as a follower may read its result."""
+"""Retention keeps a successful execution for as long as a downstream may read its result."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def world(node: Node) -> Graph:
 
 
 def reclaimed(world: Graph, limit: int = 1_000) -> list[int]:
-    """The executions that are left once everything is old."""
+    """Runs retention with all executions expired, and returns the executions that remain."""
     world.drain()
     world.node.advance(10)
     world.node.reclaim_all(limit, age_ms=1)

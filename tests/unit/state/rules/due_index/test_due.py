@@ -1,4 +1,4 @@
-"""The due index holds what was put into it, however many keys share a row."""
+"""The due index behaves like a set of keys, however many keys share a row."""
 
 import tempfile
 from pathlib import Path
@@ -33,7 +33,7 @@ def stored(node: Node) -> dict[bytes, bytes]:
 
 def test_consecutive_jobs_with_the_same_due_time_share_a_row(node: Node) -> None:
     node.create(3 * ADJACENT_IDS, due_ms=START_MS)
-    # From job 1 on, so the first chunk lacks one.
+    # Ids start at 1, so the first row has one job fewer.
     assert stored(node) == {
         keys.due(1, START_MS): rows.DUE_FIRST + bytes((ADJACENT_IDS - 1,)),
         keys.due(ADJACENT_IDS, START_MS): rows.DUE_FIRST + bytes((ADJACENT_IDS,)),
@@ -81,7 +81,7 @@ def test_recurring_jobs_share_the_row_of_their_next_tick(node: Node) -> None:
 
 
 class DueIndex(RuleBasedStateMachine):
-    """Beside a plain set of keys."""
+    """Compares the due index with a plain set of keys."""
 
     @initialize()
     def begin(self) -> None:
@@ -143,7 +143,7 @@ class DueIndex(RuleBasedStateMachine):
         ready = self.ready(shards)
         asked = ready[:limit]
         if level == 2:
-            # The same seconds, but any of the shards may give its oldest.
+            # Level 2 takes keys from the same seconds, but may choose other shards within a second.
             left = dict(self.node.table("due"))
             gone = [key for key in ready if key not in left]
             seconds = [sorted(keys.due_ms_of(key) // 1_000 for key in some) for some in (gone, asked)]
@@ -162,7 +162,9 @@ class DueIndex(RuleBasedStateMachine):
             del self.kinds[key]
 
     def ready(self, shards: set[int]) -> list[bytes]:
-        """Each shard in turn up to the end of the second in which another has its earliest."""
+        """Returns the due keys in firing order: each shard continues through the second of another shard's earliest
+        key.
+        """
         left = {
             shard: sorted(
                 key

@@ -1,4 +1,4 @@
-"""Fire for rows that are named, though older ones are due; and what tells which to name."""
+"""Firing specific due rows ahead of older rows, and the scan that reports the lanes of due rows."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What is kept of the attempts of an execution."""
+"""The records of an execution's attempts."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.executions import attempts_of, get_execution
@@ -37,10 +37,10 @@ def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(nod
 def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> None:
     node.create(due_ms=START_MS, max_attempts=5, run_timeout_ms=5_000)
     node.fire()
-    # Lost.
+    # The first attempt loses its lease.
     node.lease(node.open_session(worker="w-1"))
     node.do(command_pb2.CloseSession(session=1))
-    # Put off.
+    # The second is snoozed.
     session = node.open_session(worker="w-2", ttl_ms=80_000)
     leased = node.lease(session)
     command = command_pb2.Fail()
@@ -51,7 +51,7 @@ def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> No
     node.do(command)
     node.advance(90)
     node.fire()
-    # Failed.
+    # The third fails.
     leased = node.lease(session)
     command = command_pb2.Fail()
     command.failures.add(
@@ -66,7 +66,7 @@ def test_every_outcome_is_recorded_with_worker_times_and_error(node: Node) -> No
     node.do(command)
     node.advance(1_000)
     node.fire()
-    # Timed out.
+    # The fourth times out.
     leased = node.lease(session)
     node.start(leased.token, [1], started_ms=node.now_ms)
     node.advance(5_000)

@@ -1,4 +1,4 @@
-"""Failures that come in blocks end as they do one by one, and cost far less."""
+"""The fast path for failures gives the same result as the reference path, at a much lower cost."""
 
 import random
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from raftsched.v1 import execution_pb2, worker_pb2
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.support.machines import LEASED, SUCCEEDED, Node, create_command, profile
 
-FRAMES = '  File "/srv/billing/invoices.py", line 28, in send\n    answer = service.post(invoice)\n' * 3
+FRAMES = '  File "/srv/billing/invoices.py", line 28, in send\n    result = service.post(invoice)\n' * 3
 POLICIES = (
     {"max_attempts": 2},
     {"max_attempts": 5},
@@ -46,13 +46,13 @@ def report(node: Node, token: int, executions: Sequence[int], **kind: Any) -> wo
     message = worker_pb2.Fail()
     for execution in executions:
         times_ms = {"started_ms": node.now_ms, "ended_ms": node.now_ms + execution % 3}
-        error = f"no answer for {execution} ✗\n{FRAMES}"
+        error = f"no result for {execution} ✗\n{FRAMES}"
         message.failures.add(token=token, execution_id=execution, error=error, **times_ms, **kind)
     return message
 
 
 def send(node: Node, message: worker_pb2.Fail, level: int = levels.LEVEL_2) -> list[int]:
-    """Returns the stale executions. A proposer at level 1 makes no blocks."""
+    """Applies a worker's Fail message, and returns the stale executions. At level 1 it uses the reference path."""
     return sorted(one for command, _ in fail_commands(message, level) for one in node.want(Acknowledged, command).stale)
 
 
@@ -169,7 +169,7 @@ def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch:
     node.fire(jobs)
     while (leased := node.lease(session)).executions:
         node.ack(leased.token, leased.executions)
-    assert node.machine.dirty_ops / jobs < 0.18, "neighbours share all their rows"
+    assert node.machine.dirty_ops / jobs < 0.18, "consecutive executions share all their rows"
     assert sum(calls.values()) / jobs < 0.07
     assert sum(map(len, node.entries)) / jobs < 54, "an id and two times in the Fail and the Ack, and the error's id"
     node.machine.commit()
@@ -177,7 +177,7 @@ def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch:
     assert node.state_of(jobs) == SUCCEEDED
 
 
-@pytest.mark.parametrize("wanted", [{}, {"error_class": "Down"}, {"error_contains": "no answer"}])
+@pytest.mark.parametrize("wanted", [{}, {"error_class": "Down"}, {"error_contains": "no result"}])
 def test_a_search_by_error_finds_failures_that_share_a_row(node: Node, wanted: dict[str, Any]) -> None:
     leased = node.run(node.open_session(), 40)
     send(node, report(node, leased.token, leased.executions[:30], error_class="Down"))

@@ -1,4 +1,4 @@
-"""Histories with gaps: dead letters that stay, while what came after them is removed."""
+"""Histories with gaps, where retention has kept old dead letters and deleted newer executions."""
 
 import random
 
@@ -40,7 +40,9 @@ def session(node: Node) -> int:
 
 
 def run(node: Node, session: int, ends: str) -> None:
-    """A minute for each letter: its execution succeeds (s), fails for good (d), or is triggered and does so (t)."""
+    """Runs one execution a minute per character of `ends`: s succeeds, d becomes a dead letter, t is a trigger that
+    does.
+    """
     for end in ends:
         node.advance(MINUTE_MS)
         node.fire()
@@ -74,7 +76,7 @@ def listed(node: Node, job: int = 1, limit: int = 1_000) -> list[int]:
 
 
 def left(node: Node) -> set[str]:
-    """The tables in which anything is left of jobs."""
+    """Returns the tables that still have rows belonging to jobs."""
     tables = {name for name in TABLE_NAMES if name not in NOT_OF_JOBS and node.table(name)}
     if not any(key[0] == keys.DELETION for key, _ in node.table("deadlines")):
         tables.discard("deadlines")
@@ -152,7 +154,7 @@ def test_dead_letters_deleted_in_any_order_leave_no_gap_rows(node: Node, session
 
 
 def test_a_cancelled_job_stays_as_long_as_a_dead_letter_behind_a_gap(node: Node, session: int) -> None:
-    """Else nobody could delete the dead letter any more."""
+    """Otherwise the dead letter could no longer be deleted."""
     node.create(ticks_ms=TICKS, max_attempts=1)
     run(node, session, "dsss")
     node.reclaim_all(executions=1)
@@ -190,7 +192,7 @@ def test_a_cancelled_job_with_only_dead_letters_is_deleted_with_the_newest(node:
 def test_retention_ignores_a_job_that_is_being_deleted(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else it would make a gap before the deletion gets there."""
+    """Otherwise retention would create a gap ahead of the deletion."""
     monkeypatch.setattr(deleting, "STEP", 2)
     node.create(ticks_ms=TICKS, max_attempts=1, retention_executions=1)
     run(node, session, "dsssssss")
@@ -205,7 +207,7 @@ def test_retention_ignores_a_job_that_is_being_deleted(
 def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else it would run on when its job is cancelled, which looks for it no further than to a gap."""
+    """A cancel does not search beyond a gap, so an unfinished execution behind a gap would keep running."""
     monkeypatch.setattr(retention, "_PASS_AT_MOST", 3)
     node.create(ticks_ms=TICKS, max_attempts=5, overlap=ALLOW, initial_backoff_ms=DAY_MS, max_backoff_ms=DAY_MS)
     node.advance(MINUTE_MS)

@@ -1,4 +1,4 @@
-"""A session that is kept to a namespace is leased, and settles, only what is its own."""
+"""A session that is restricted to a namespace can lease and acknowledge only that namespace's executions."""
 
 from collections.abc import Iterator
 from pathlib import Path

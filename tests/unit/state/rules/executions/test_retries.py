@@ -1,4 +1,4 @@
-"""When a failed attempt is followed by another, when it is put off, and when there is none any more."""
+"""Retries, snoozes, and the limits that end them."""
 
 from typing import Any
 
@@ -27,7 +27,7 @@ LONG_MS = 1_000_000_000
 
 
 def end(node: Node, token: int, execution: int = 1, **says: Any) -> list[int]:
-    """The attempt under this token ends as the worker says."""
+    """Reports the attempt under this token as failed, with the fields in `says`. Returns the stale executions."""
     command = command_pb2.Fail()
     command.failures.add(token=token, execution=execution, started_ms=5, ended_ms=6, **says)
     return list(node.want(Acknowledged, command).stale)
@@ -47,7 +47,7 @@ def test_a_fixed_backoff_is_constant_and_a_linear_one_grows_by_the_initial_backo
             node.now_ms = node.execution(execution).changed_ms
     assert waits == {
         job_pb2.BACKOFF_FIXED: [1_000, 1_000, 1_000],
-        # Never above the longest.
+        # The backoff is capped at its maximum.
         job_pb2.BACKOFF_LINEAR: [1_000, 2_000, 2_500],
     }
 
@@ -172,7 +172,7 @@ def test_a_snooze_that_is_repeated_changes_nothing(node: Node) -> None:
     before = node.dump()
     assert end(node, leased.token, snooze=True, retry_after_ms=5_000) == []
     assert node.dump() == before
-    # Nor does any other word on that attempt.
+    # Any other report for that attempt is stale too.
     assert node.ack(leased.token, [1]) == [1]
     assert node.dump() == before
 
@@ -204,7 +204,7 @@ def test_a_job_can_be_cancelled_while_its_execution_is_snoozed(node: Node) -> No
 
 
 def test_a_pending_or_failed_execution_never_times_out(node: Node) -> None:
-    """Whatever the run timeout says: it counts from a lease on."""
+    """The run timeout counts only from a lease."""
     session = node.open_session(ttl_ms=80_000_000)
     leased = node.run(session, 3, run_timeout_ms=1_000)
     node.fail(leased.token, [1])
@@ -222,7 +222,7 @@ def test_attempt_ten_thousand_waits_the_longest_backoff_and_the_job_is_still_the
     node.create(due_ms=START_MS, **settings)
     node.fire()
     number = keys.pack_id(1)
-    # As if it had failed so often: the rest of its life is the real one.
+    # The test sets the failure count directly, and runs only the last attempts.
     executions = node.machine._context.executions
     (row,) = executions.get_all([number])
     failures = MAX_ATTEMPTS_MAX - 2
@@ -290,11 +290,11 @@ def test_retries_are_the_same_on_every_replica(node: Node, tmp_path_factory: pyt
     other.machine.close()
 
 
-@pytest.mark.parametrize("is_put_off_before", [False, True])
-def test_the_time_since_the_first_attempt_counts_though_its_lease_was_lost(node: Node, is_put_off_before: bool) -> None:
+@pytest.mark.parametrize("is_snoozed_before", [False, True])
+def test_the_time_since_the_first_attempt_counts_though_its_lease_was_lost(node: Node, is_snoozed_before: bool) -> None:
     leased = node.run(node.open_session(ttl_ms=1_000), max_elapsed_ms=5_000)
     (execution,) = leased.executions
-    if is_put_off_before:
+    if is_snoozed_before:
         snooze = command_pb2.Fail()
         snooze.failures.add(
             token=leased.token, execution=execution, started_ms=5, ended_ms=6, snooze=True, retry_after_ms=100

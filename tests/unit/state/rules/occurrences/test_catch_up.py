@@ -1,4 +1,4 @@
-"""What becomes of ticks that came due while nothing could fire: in a pause, an outage, or under overload."""
+"""The catch-up of ticks that came due during a pause, an outage or overload."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def minute(number: int) -> int:
 
 
 def make(node: Node, *, cron: bool, ticks: int = 200, **settings: object) -> int:
-    """A minutely job whose first tick is at minute 1."""
+    """Creates a job that ticks every minute, starting at minute 1."""
     if cron:
         (job,) = node.create(ticks_ms=minutely(ticks), **settings)
     else:
@@ -36,12 +36,12 @@ def make(node: Node, *, cron: bool, ticks: int = 200, **settings: object) -> int
 
 
 def ran(node: Node, job: int) -> list[int]:
-    """Minutes that have an execution, oldest first."""
+    """Returns the minutes that have an execution, oldest first."""
     return [(row.scheduled_for_ms - START_MS) // MINUTE_MS for row in reversed(node.executions_of(job))]
 
 
 def skips(node: Node, job: int) -> list[tuple[int, int, int, int]]:
-    """(first minute, last minute, count, reason)."""
+    """Returns the skipped ranges as (first minute, last minute, count, reason)."""
     return [
         ((first - START_MS) // MINUTE_MS, (last - START_MS) // MINUTE_MS, count, reason)
         for first, last, count, reason in node.skipped(job)
@@ -49,7 +49,7 @@ def skips(node: Node, job: int) -> list[tuple[int, int, int, int]]:
 
 
 def fire_all(node: Node) -> int:
-    """Fires until nothing is due; how many commands that took."""
+    """Fires until nothing is due, and returns the number of commands."""
     for commands in range(1, 1_000):
         result = node.fire()
         assert isinstance(result, Fired)
@@ -147,7 +147,7 @@ def test_a_slow_paced_run_skips_only_the_ticks_that_fire_while_it_runs(node: Nod
 
 
 def test_a_paced_job_whose_tick_is_barely_on_time_waits_for_its_next_tick(node: Node) -> None:
-    """It fires as one that was never late, though the pace has moved it: nothing of that may be left."""
+    """Pacing has delayed the tick, but it still counts as on time. No pacing state may remain afterwards."""
     settings = {"overlap": ALLOW, "catch_up": ALL, "catch_up_interval_ms": 1_000}
     (job,) = node.create(every_ms=2_000, due_ms=START_MS + 2_000, **settings)
     node.advance(4_000)
@@ -186,7 +186,10 @@ def test_a_busy_skip_job_skips_all_missed_ticks_at_once(node: Node) -> None:
 
 
 def test_an_exhausted_tick_table_fires_nothing_until_it_is_extended(node: Node) -> None:
-    """An outage of a day, after a table of an hour: one run, of the latest tick, and one range."""
+    """The tick table covers an hour, and the outage lasts a day.
+
+    Only the latest tick runs, and one range is skipped.
+    """
     job = make(node, cron=True, ticks=60)
     (all_job,) = node.create(ticks_ms=minutely(60), catch_up=ALL, overlap=ALLOW, catch_up_limit=3)
     node.now_ms = minute(1_440) + 5_000
@@ -207,7 +210,7 @@ def test_ten_years_of_minutes_with_none_cost_a_few_steps_and_leave_one_range(nod
     minutes = 10 * YEAR_MS // MINUTE_MS
     node.now_ms = minute(minutes) + 30_000
     if cron:
-        # As the leader does: it counts what it leaves out.
+        # Like the leader, the test omits old ticks from the table and passes their count.
         kept = minutely(20, first=minutes - 10)
         extend = command_pb2.ExtendTicks(schedule=1, after_ms=minute(512), ticks_ms=kept, omitted=minutes - 11 - 512)
         node.do(extend)
@@ -339,7 +342,7 @@ def test_queued_occurrences_still_run_after_the_job_is_completed(node: Node) -> 
 
 
 def test_jobs_of_one_schedule_catch_up_by_their_individual_limits(node: Node) -> None:
-    """They are fired in one command, from one look at the table."""
+    """The jobs fire in one command, and share one cached timetable."""
     wide = make(node, cron=True, catch_up=ALL, overlap=ALLOW, catch_up_limit=3)
     narrow = make(node, cron=True, catch_up=ALL, overlap=ALLOW, catch_up_limit=1)
     late = make(node, cron=True, catch_up=ALL, overlap=ALLOW, catch_up_limit=2, jitter_ms=MINUTE_MS)
@@ -354,7 +357,7 @@ def test_jobs_of_one_schedule_catch_up_by_their_individual_limits(node: Node) ->
 
 @pytest.mark.parametrize("policy", [NONE, LATEST, ALL])
 def test_ticks_that_the_table_omits_after_an_outage_are_recorded_too(node: Node, policy: int) -> None:
-    """The job fires before the table goes on, as far as it reaches; the leader counts what it leaves out."""
+    """The job fires before the table is extended. The leader then omits old ticks, and passes only their count."""
     window_ms = 70 * MINUTE_MS if policy == ALL else 0
     job = make(node, cron=True, ticks=64, catch_up=policy, overlap=ALLOW, catch_up_window_ms=window_ms)
     minutes = 10_000
@@ -372,9 +375,9 @@ def test_ticks_that_the_table_omits_after_an_outage_are_recorded_too(node: Node,
 
 
 def test_a_tick_before_the_omitted_ticks_is_not_among_the_latest(node: Node) -> None:
-    """The leader keeps as many as run at most up to now; jobs with a jitter are some minutes behind that."""
+    """The leader keeps the CATCH_UP_MAX latest ticks, but a job with jitter lags some minutes behind them."""
     job = make(node, cron=True, ticks=64, catch_up=ALL, jitter_ms=30 * MINUTE_MS)
-    # It skips what overlaps, all of it.
+    # The trigger stays unfinished, so the overlap policy skips all ticks.
     node.do(command_pb2.TriggerJob(job=job))
     minutes = CATCH_UP_MAX + 5_000
     node.now_ms = minute(minutes)
@@ -390,7 +393,7 @@ def test_a_tick_before_the_omitted_ticks_is_not_among_the_latest(node: Node) -> 
 
 
 def test_ticks_trimmed_during_a_pause_are_recorded_as_paused(node: Node) -> None:
-    """Also when the first of it was due a moment before the pause."""
+    """This applies even if the first trimmed tick was due just before the pause."""
     job = make(node, cron=True, ticks=60)
     node.create(ticks_ms=minutely(60))
     node.now_ms = minute(1) + 500

@@ -1,4 +1,4 @@
-"""Jitter that lies around the scheduled times: early runs are neither lost nor repeated, whatever happens between."""
+"""With `jitter_around`, ticks may fire early. No update, pause or outage may lose or repeat such a tick."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ PAUSED = execution_pb2.SKIP_REASON_PAUSED
 
 
 def run_until(node: Node, until_ms: int) -> None:
-    """Fires whatever comes due, at the millisecond."""
+    """Advances the clock, and fires each occurrence at its exact due time."""
     while (next_ms := node.machine.next_due_ms(ALL_SHARDS)) is not None and next_ms <= until_ms:
         node.now_ms = max(node.now_ms, next_ms)
         node.tick()
@@ -103,7 +103,7 @@ CHANGES = st.fixed_dictionaries(
         "at": st.integers(0, 50 * 60_000),
         "jitter_ms": st.sampled_from([0, 1, MINUTE_MS, WINDOW_MS]),
         "jitter_around": st.booleans(),
-        # None: the same. Else where the ticks, of which there is one each 10 minutes, are.
+        # The offset in minutes of the new ten-minute schedule, or None to keep the schedule.
         "phase": st.sampled_from([None, None, 0, 1, 3, 5, 7, 9]),
         "is_interval": st.booleans(),
     }
@@ -125,7 +125,7 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
     overlap: int,
     is_interval: bool,
 ) -> None:
-    """What is due when it changes has run; the new schedule counts from the last tick that has, or now."""
+    """Ticks that are due at an update run. The new schedule starts after the last of them, or now if that is later."""
     node = Node(tmp_path_factory.mktemp("around"))
     common = {"overlap": overlap, "overlap_limit": 1_000 if overlap == QUEUE else 0, "catch_up": policy}
     first = {"every_ms": 10 * MINUTE_MS, "due_ms": minute(10)} if is_interval else {"ticks_ms": each_ten_from(10)}
@@ -139,7 +139,7 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
         chosen = {**common, "jitter_ms": change["jitter_ms"], "jitter_around": around}
         for job in many:
             offset = offset_ms(node, job)
-            # A tick that has come runs with a change of the schedule, at the latest.
+            # A change of the schedule fires any tick whose time has passed, even if jitter would delay it.
             early = min(offset, 0) if change["phase"] is not None else offset
             has_come = [tick + early <= now_ms for tick in coming[job]]
             expected[job] += [tick for tick, had in zip(coming[job], has_come, strict=True) if had]
@@ -152,7 +152,7 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
             if change["is_interval"]:
                 node.do(update(node, job, reschedule=True, every_ms=10 * MINUTE_MS, due_ms=ticks[0], **chosen))
             else:
-                # As many schedules as there are sets of ticks.
+                # Each distinct set of ticks needs a distinct expression, because schedules are interned.
                 name = f"{change['phase']} * * * *"
                 node.do(update(node, job, reschedule=True, ticks_ms=ticks, expression=name, **chosen))
             coming[job] = [tick for tick in ticks if tick > ticks_had]
@@ -181,7 +181,7 @@ def is_waiting(key: bytes, job: int) -> bool:
 def test_a_new_schedule_starts_after_a_tick_that_ran_early(
     node: Node, overlap: int, before: dict[str, Any], after: dict[str, Any]
 ) -> None:
-    """Also if it waits for the run before it to end."""
+    """This applies even if the early tick still waits in the overlap queue."""
     limit = {"overlap": overlap, "overlap_limit": 100 if overlap == QUEUE else 0}
     job = early_job(node, due_ms=minute(10), **limit, **before)
     run_until(node, minute(18))
@@ -240,7 +240,7 @@ def test_two_updates_between_an_early_run_and_its_tick_do_not_repeat_it(node: No
     job = early_job(node)
     run_until(node, minute(9))
     assert times(node, job) == minutes([10])
-    # Exact from now on, but minute 10 has been.
+    # The update removes the jitter, but minute 10 has already run.
     node.do(update(node, job, overlap=ALLOW))
     for number, phase in enumerate((9, 10), 1):
         ticks = [minute(9) + 30_000, *each_ten_from(phase + 1), *minutes([10])] if phase == 9 else each_ten_from(10)
@@ -252,7 +252,7 @@ def test_two_updates_between_an_early_run_and_its_tick_do_not_repeat_it(node: No
 
 
 def test_an_interval_has_no_processed_ticks_before_its_first(node: Node) -> None:
-    """Its first tick is far away: there is none before it, though the window reaches there."""
+    """The interval has no tick before its first, even though the jitter window reaches back that far."""
     job = early_job(node, ticks_ms=(), every_ms=10 * MINUTE_MS, due_ms=minute(14))
     node.now_ms = minute(2)
     node.do(update(node, job, reschedule=True, ticks_ms=each_ten_from(3), expression="3 * * * *", overlap=ALLOW))
@@ -307,7 +307,7 @@ def test_after_an_outage_the_catch_up_policy_counts_from_when_each_was_due(
 ) -> None:
     job = early_job(node, catch_up=policy)
     offset = offset_ms(node, job)
-    # The thirtieth minute's has been due for more than a minute, and has yet to come.
+    # The tick of minute 30 is still in the future, but has been due for more than a minute.
     node.now_ms = minute(30) + offset + MINUTE_MS + 1
     assert node.now_ms < minute(30)
     run_until(node, node.now_ms)
@@ -369,7 +369,7 @@ def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> Non
 def test_ticks_that_change_are_neither_lost_nor_repeated(
     tmp_path_factory: pytest.TempPathFactory, boundary: int, at: int, phase: int, final: bool
 ) -> None:
-    """Whatever may have run early stays as it was."""
+    """Ticks that may have fired early are not changed."""
     node = Node(tmp_path_factory.mktemp("restamp"))
     old, new = range(10, 100, 10), range(10 + phase, 100, 10)
     many = jobs(node, old, JOBS, **AROUND)

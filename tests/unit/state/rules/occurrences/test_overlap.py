@@ -1,4 +1,4 @@
-"""Overlap policies: what of a job may be under way at once, whoever asks for its occurrences."""
+"""Overlap policies limit a job's concurrent executions, whatever the cause of each occurrence."""
 
 from pathlib import Path
 
@@ -44,7 +44,7 @@ def next_minute(node: Node) -> None:
 
 
 def ask(node: Node, job: int, cause: int = TRIGGER, **settings: object) -> overlap.Start:
-    """An occurrence beside the schedule, at the replicated clock's time."""
+    """Requests an unscheduled occurrence, such as a trigger, for the current replicated time."""
     context = node.machine._context
     key = keys.pack_id(job)
     row = context.writer.get_all(context.tables.jobs, [key])[0]
@@ -52,14 +52,14 @@ def ask(node: Node, job: int, cause: int = TRIGGER, **settings: object) -> overl
 
 
 def waiting(node: Node, job: int) -> list[int]:
-    """Scheduled times in the job's overlap queue, in order, in minutes after START_MS."""
+    """Returns the scheduled times in the job's overlap queue, in order, as minutes after START_MS."""
     prefix = keys.extra(keys.pack_id(job), keys.EXTRA_WAITING)
     found = [rows.WAITING.unpack_from(value)[0] for key, value in node.table("extras") if key.startswith(prefix)]
     return [(time_ms - START_MS) // MINUTE_MS for time_ms in found]
 
 
 def statuses(node: Node, job: int) -> list[int]:
-    """Oldest first."""
+    """Returns the states of the job's executions, oldest first."""
     return [row.status for row in reversed(node.executions_of(job))]
 
 
@@ -266,7 +266,7 @@ def test_a_worker_that_dies_with_its_node_does_not_block_a_skip_job_for_ever(nod
 
 
 def give_profile_of(node: Node, job: int, other: int) -> None:
-    """As UpdateJob does."""
+    """Gives the job the other job's settings, as UpdateJob would."""
     context = node.machine._context
     key = keys.pack_id(job)
     row = context.writer.get_all(context.tables.jobs, [key])[0]

@@ -1,4 +1,4 @@
-"""Overlap policies against a model of a few lines, over random histories of several jobs."""
+"""Compares the overlap policies with a small model, over random histories of several jobs."""
 
 import random
 from dataclasses import dataclass, field
@@ -22,7 +22,7 @@ DAY_MS = 86_400_000
 
 @dataclass
 class Model:
-    """What a policy promises, in the simplest words there are: times of occurrences in lists."""
+    """The simplest model of an overlap policy: lists of the scheduled times of occurrences."""
 
     policy: int
     limit: int
@@ -62,7 +62,7 @@ class Run:
         self.chance = random.Random(seed)
         self.models: dict[int, Model] = {}
         for policy, limit in ((SKIP, 0), (ALLOW, 0), (ALLOW, 2), (QUEUE, 3), (REPLACE, 0)):
-            # The first tick of all is a minute away; each job's queue is named after it.
+            # Every job's first tick is a minute away, and each job has a separate queue.
             (job,) = node.create(
                 every_ms=MINUTE_MS,
                 due_ms=START_MS + MINUTE_MS,
@@ -78,7 +78,7 @@ class Run:
         self.minutes = 0
 
     def tick(self) -> None:
-        # What backs off is due before, and stays unfinished.
+        # Executions in backoff become ready before the tick, and stay unfinished.
         self.node.advance(MINUTE_MS)
         self.minutes += 1
         self.node.now_ms = START_MS + self.minutes * MINUTE_MS

@@ -1,4 +1,4 @@
-"""Start deadlines: what no worker has taken in time never starts."""
+"""Start deadlines: an occurrence that no worker has leased in time never starts."""
 
 from raftsched.state.results import Leased
 from raftsched.store import keys, rows

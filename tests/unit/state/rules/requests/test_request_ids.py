@@ -1,4 +1,4 @@
-"""Commands that are carried out once: copies that come later change nothing."""
+"""A command with a request id is applied once, and later duplicates change nothing."""
 
 from typing import Any
 
@@ -74,7 +74,7 @@ def test_another_request_with_the_same_key_is_refused_and_changes_nothing(node: 
     node.create(every_ms=MINUTE_MS)
     node.do(once(PAUSE))
     assert node.refused(IdempotencyConflict, once(RESUME, asks=b"b" * 16)).field == "request_id"
-    # Of another thing it is another key.
+    # A request id is scoped to its target, so another job can use the same id.
     node.create(every_ms=MINUTE_MS)
     assert node.do(once(command_pb2.PauseJob(job=2), about="job/2", asks=b"b" * 16)) == JobChanged(2)
 

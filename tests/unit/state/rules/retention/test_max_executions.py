@@ -1,4 +1,4 @@
-"""The newest executions by number: found again as others come, and when the number changes."""
+"""The cutoff for `max_executions` follows new executions, and changes of the setting."""
 
 from raftsched.state.results import JobChanged
 from tests.unit.state.support.machines import Node
@@ -7,14 +7,14 @@ from tests.unit.state.support.updates import update
 
 
 def test_cutoffs_keep_up_with_very_many_jobs(node: Node) -> None:
-    """Their executions have ids far apart, and each removal looks at hundreds of jobs."""
+    """Each job's execution ids are far apart, and each retention step reads hundreds of jobs."""
     session, jobs, number = node.open_session(ttl_ms=LONG_MS), 100, 40
     node.create(jobs, ticks_ms=TICKS, retention_executions=number)
     for _ in range(3 * number):
         run_minutes(node, session, 1)
         for _ in range(3):
             node.reclaim(limit=2 * jobs)
-    # A fourth more may stay, and what a pass has yet to come to.
+    # Up to 25 % more may stay, plus those that the current pass has not reached.
     assert len(kept(node)) < 2 * jobs * number
 
 

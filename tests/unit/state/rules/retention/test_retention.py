@@ -1,4 +1,4 @@
-"""What is removed once it is past its age or number, what stays, and that nothing stumbles over what is gone."""
+"""Retention by age and by count: what it deletes, what it keeps, and that other commands tolerate the deletions."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,7 +36,7 @@ def session(node: Node) -> int:
 
 
 def later(node: Node, by_ms: int) -> None:
-    """Time passes; sessions that were not renewed end."""
+    """Advances the clock, and expires the sessions that were not renewed."""
     node.advance(by_ms)
     node.tick()
 
@@ -64,7 +64,7 @@ def test_a_one_off_is_deleted_with_all_its_rows_once_its_execution_expires(node:
     later(node, 30 * DAY_MS - 1)
     assert node.reclaim_all(**AGE) == 0
     node.advance(1)
-    # The execution, and the session that ran it some time later.
+    # This deletes the execution. The session that ran it is deleted later.
     node.reclaim_all(**AGE)
     for table in ("executions", "jobs", "payloads", "sorted_names", "attempts", "extras"):
         assert node.table(table) == [], table
@@ -80,7 +80,7 @@ def test_unfinished_executions_and_waiting_jobs_stay_however_old(node: Node, ses
     node.ack(leased.token, [2], node.now_ms, node.now_ms)
     later(node, YEAR_MS // 2)
     node.reclaim_all(**AGE)
-    # 1 backs off, 2 is over, 3 was lost, 4 was never leased, job 5 has not fired.
+    # Execution 1 is in backoff, 2 has finished, 3 lost its lease and 4 was never leased. Job 5 has not fired.
     assert kept(node) == [1, 3, 4]
     assert [keys.unpack_id(key) for key, _ in node.table("jobs")] == [1, 3, 4, 5]
 
@@ -146,7 +146,7 @@ def test_a_finished_job_stays_as_long_as_its_dead_letter(node: Node, session: in
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
     node.advance(31 * DAY_MS)
     node.reclaim_all(**AGE)
-    # Else the dead letter would be without its job: what came after it waits for it.
+    # The newer execution stays too, because deleting it would delete the dead letter's job.
     assert kept(node) == [1, 2]
     assert node.job(1).name == "n"
 
@@ -159,7 +159,7 @@ def test_a_recurring_job_keeps_its_recent_executions_and_continues(node: Node, s
     run_minutes(node, session, 50)
     node.reclaim_all(age_ms=20 * MINUTE_MS)
     assert kept(node) == list(range(31, 51))
-    # Its history ends there, for readers too.
+    # Queries also see the history end there.
     node.machine.commit()
     with node.store.read() as view:
         page = page_of(search.of_job(view, ExecutionFilter(job_id=job), 50))
@@ -200,7 +200,7 @@ def test_a_jobs_retention_settings_override_the_defaults(node: Node, session: in
     node.reclaim_all(age_ms=20 * MINUTE_MS)
     counts = [len(kept_of(node, job)) for job in (short, long, few, default)]
     assert counts == [5, 40, 3, 20]
-    # With a default number too.
+    # The default count applies as well.
     node.reclaim_all(age_ms=20 * MINUTE_MS, executions=8)
     assert len(kept_of(node, default)) == 8
 
@@ -211,10 +211,10 @@ def test_max_executions_is_exact_for_any_step_size(node: Node, session: int) -> 
     run_minutes(node, session, 100)
     node.reclaim_all(limit=7)
     node.reclaim_all(limit=7)
-    # Of each the newest ones: the jobs fire in turn.
+    # Each job keeps its newest executions. The two jobs' execution ids alternate.
     assert kept_of(node, 1) == list(range(121, 201, 2))
     assert kept_of(node, 2) == [196, 198, 200]
-    # Up to a fourth more stay before the oldest one is looked for again.
+    # Up to 25 % more stay before the cutoff is computed again.
     for _ in range(30):
         run_minutes(node, session, 1)
         node.reclaim_all(limit=7)
@@ -232,7 +232,7 @@ def test_dead_letters_do_not_block_the_deletion_of_newer_executions(node: Node, 
     node.reclaim_all()
     assert kept(node) == [3, 12, 13]
     assert node.state_of(3) == DEAD_LETTER
-    # When the job is cancelled it stays with them, or its dead letter could not be deleted. It cannot be replayed.
+    # A cancelled job stays with its dead letters, so that they can still be deleted. They cannot be replayed.
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
     node.advance(31 * DAY_MS)
     node.reclaim_all(**AGE)
@@ -243,7 +243,9 @@ def test_dead_letters_do_not_block_the_deletion_of_newer_executions(node: Node, 
 
 
 def test_executions_stay_as_long_as_an_older_one_is_in_flight(node: Node, session: int) -> None:
-    """Else it would be found no more from the newest one, and run after its job was cancelled."""
+    """Otherwise the history would no longer lead to the unfinished execution, which would survive a cancel
+    of its job.
+    """
     allow = {"overlap": job_pb2.OVERLAP_POLICY_ALLOW, "initial_backoff_ms": DAY_MS, "max_backoff_ms": DAY_MS}
     (job,) = node.create(ticks_ms=TICKS, **allow)
     node.advance(MINUTE_MS)
@@ -273,7 +275,7 @@ def test_a_workers_wrong_clock_neither_hastens_nor_delays_retention(node: Node, 
     assert kept(node) == []
 
 
-# --- all the rest ---
+# --- sessions and keys ---
 
 
 def test_sessions_are_deleted_some_time_after_they_end(node: Node, session: int) -> None:
@@ -401,7 +403,7 @@ def test_removal_is_the_same_on_every_replica(node: Node, session: int, tmp_path
 
 @pytest.fixture
 def many(tmp_path: Path) -> Iterator[Node]:
-    """A node whose check at the end is left out: it takes long with so many rows."""
+    """A node without the final consistency check, which would take too long with this many rows."""
     made = Node(tmp_path / "state")
     yield made
     made.machine.close()
@@ -436,14 +438,14 @@ def test_fifty_thousand_dead_letters_stay_and_are_all_replayed_in_batches(many: 
     while done := len(succeed_all(node, session)):
         succeeded += done
     assert succeeded == total
-    # Now that they are replayed they go, with the jobs at last.
+    # Replayed dead letters are deleted, and finally their jobs too.
     later(node, YEAR_MS)
     node.reclaim_all(limit=5_000, **AGE)
     assert (node.table("executions"), node.table("jobs")) == ([], [])
 
 
 def test_old_executions_are_deleted_even_if_the_scan_for_per_job_ages_never_ends(node: Node) -> None:
-    """A step looks at no more than is fired until the next one, as in a busy cluster: the pass never ends."""
+    """Executions fire as fast as retention scans them, as in a busy cluster, so the pass never ends."""
     session = node.open_session(ttl_ms=LONG_MS)
     node.create(due_ms=START_MS, retention_age_ms=1_000)
     for _ in range(60):

@@ -1,4 +1,6 @@
-"""Removal among all else, in any order: indexes stay true, and nothing goes that has not ended or is a dead letter."""
+"""Retention interleaved with random commands keeps indexes consistent, and keeps unfinished executions and dead
+letters.
+"""
 
 import random
 from pathlib import Path
@@ -17,7 +19,7 @@ TICKS = minutely(2_000)
 
 
 def must_stay(node: Node) -> set[bytes]:
-    """What may not be removed as it is now."""
+    """Returns the keys of the executions that retention must not delete now."""
     found = set()
     for key, value in node.table("executions"):
         row = rows.ExecutionRow.unpack(value)
@@ -27,7 +29,7 @@ def must_stay(node: Node) -> set[bytes]:
 
 
 def step(node: Node, rng: random.Random, session: int) -> None:
-    """One command of anyone."""
+    """Applies one random command."""
     jobs = [keys.unpack_id(key) for key, _ in node.table("jobs")]
     kind = rng.randrange(8)
     if kind == 0:

@@ -1,4 +1,4 @@
-"""Cancelled jobs without executions, which have nothing to go with: they go by the time of their cancellation."""
+"""A cancelled job without executions expires by the time of its cancellation."""
 
 import pytest
 
@@ -15,7 +15,7 @@ TICKS = minutely(10_000)
 
 
 def of_jobs(node: Node) -> set[str]:
-    """The tables in which anything is left of jobs."""
+    """Returns the tables that still have rows belonging to jobs."""
     tables = ("jobs", "sorted_names", "payloads", "extras", "skipped", "due", "starved", "deadlines", "backfills")
     return {table for table in tables if node.table(table)}
 
@@ -120,7 +120,7 @@ def test_an_expired_cancelled_job_leaves_none_of_its_many_backfills(
 
 @pytest.mark.parametrize("limit", [20, 30])
 def test_cancelled_jobs_and_sessions_expire_even_if_the_execution_scan_never_ends(node: Node, limit: int) -> None:
-    """For one job with an age of its own, where more is fired meanwhile than a step looks at, or as it removes."""
+    """One job sets a retention age, and executions fire at least as fast as retention scans or deletes them."""
     session = node.open_session(ttl_ms=80_000_000)
     node.create(due_ms=START_MS, retention_age_ms=1_000)
     for second in range(100):
@@ -134,7 +134,7 @@ def test_cancelled_jobs_and_sessions_expire_even_if_the_execution_scan_never_end
             node.do(command_pb2.CloseSession(session=node.open_session()))
         node.advance(1_000)
         if second > 20:
-            # Until then nobody asked for it, so that a pass begins behind.
+            # Retention starts late, so that its first pass begins with a backlog.
             node.reclaim(limit=limit, age_ms=10_000)
     assert node.machine.counters.jobs_cancelled < 10
     assert len(node.table("sessions")) < 10

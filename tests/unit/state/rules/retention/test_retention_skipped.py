@@ -1,4 +1,4 @@
-"""How long it is on record that an occurrence was skipped."""
+"""The retention of the records of skipped occurrences."""
 
 import pytest
 
