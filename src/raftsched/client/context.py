@@ -226,7 +226,8 @@ class Context:
     def trace_headers(self) -> dict[str, str]:
         """The W3C trace context headers to send with outgoing requests.
 
-        They identify the current span or, if there is none, the call that created a one-off job or triggered this run.
+        They identify the current span or, if there is none, the traced call that caused this execution. The call that
+        created a recurring job is not used.
         """
         origin = self._block.trace(self._index)
         if (current := trace_headers()) or origin is None or origin.is_link:

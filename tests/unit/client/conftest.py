@@ -1,10 +1,14 @@
-"""Fixtures that stop workers from acting on their own timers, so that tests control time."""
+"""Shared fixtures: a real node, and control over the timers and the clock of the tests' workers."""
 
 import time
+from collections.abc import Iterator
 
 import pytest
 
+from raftsched.cli.local.cluster import LocalCluster
+from raftsched.cli.local.processes import free_ports
 from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams
+from tests.waiting import DEADLINE_S
 
 
 @pytest.fixture(autouse=True)
@@ -12,6 +16,15 @@ def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps workers from releasing executions that wait for a slot or a process, however slow this machine is."""
     monkeypatch.setattr(link, "_MAX_WAIT_S", 60.0)
     monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 60.0)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The address of a real node, which the tests of one module share."""
+    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "client-tests") as cluster:
+        cluster.start_nodes()
+        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
+        yield cluster.addresses[1]
 
 
 class WorkerClock:

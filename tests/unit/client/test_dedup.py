@@ -3,7 +3,7 @@
 import asyncio
 import re
 import sqlite3
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -11,8 +11,6 @@ from typing import Any
 
 import pytest
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.client import (
     AttemptOutcome,
     Client,
@@ -33,19 +31,10 @@ from raftsched.client import (
 from raftsched.client.dedup import Dedup, HandlerCalls
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import serving
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import eventually
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a running node."""
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "dedup-tests") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
-        yield cluster.addresses[1]
 
 
 @asynccontextmanager

@@ -135,4 +135,4 @@ async def test_a_failure_is_reported_even_if_the_exception_or_a_log_filter_is_br
     failures = [failure for message in cluster.all_messages("fail") for failure in message.failures]
     assert [failure.retry_after_ms for failure in failures] == [5_000, 0, 0, 0, 0]
     assert "RateLimited, which cannot be reported: ValueError: 11574 days" in failures[1].error
-    assert "Unspeakable" in failures[2].error
+    assert "BrokenStr" in failures[2].error

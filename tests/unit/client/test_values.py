@@ -17,7 +17,7 @@ def enums_of_both() -> Iterator[Any]:
             yield from (found for name, found in file.enum_types_by_name.items() if hasattr(client, name))
 
 
-@pytest.mark.parametrize("theirs", [*enums_of_both()], ids=lambda found: str(found.name))
+@pytest.mark.parametrize("api_enum", [*enums_of_both()], ids=lambda found: str(found.name))
 def test_the_client_knows_every_value_of_the_apis_enums(api_enum: Any) -> None:
     """A missing member, such as a new skip reason, would be shown as UNSPECIFIED."""
     prefix = api_enum.values[0].name.removesuffix("UNSPECIFIED")

@@ -52,7 +52,7 @@ class ExecutionCalls(ClientPart):
         return convert.execution_value(response.execution)
 
     async def retry(self, job_id: int | str, *, request_id: str | None = None) -> Sequence[int]:
-        """Calls `retry_execution` for the waiting executions of the job with this id or name, and returns their ids.
+        """Works like `retry_execution`, for the job with this id or name. Returns the ids of the retried executions.
 
         Raises NoRetryWaiting if none of the job's newest 1,000 executions is waiting for a retry, and JobNotFound.
         """

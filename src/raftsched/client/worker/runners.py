@@ -209,12 +209,12 @@ class RunnerPool:
             context = runner.current
             if context is None or context.stop_reason is not None or runner.mode in (ASYNC, INLINE):
                 continue
-            held = (runner.block, [runner.index])
+            stopped = (runner.block, [runner.index])
             if runner.current is context:
                 runner.stopped_s = time.monotonic()
                 context.mark_stopped(reason)
                 self._processes.kill(context)
-                self._stopped_off_loop.append(held)
+                self._stopped_off_loop.append(stopped)
 
     def blame(self, blocker: AttemptId, where: str) -> None:
         """Records that an attempt blocked the event loop, so that it fails if it is leased again. Thread-safe."""

@@ -1,13 +1,11 @@
 """Thousands of dead letters on a real node: none is dropped, and all are replayed in batches."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.client import (
     AlarmKind,
     Client,
@@ -21,18 +19,9 @@ from raftsched.client import (
 )
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 from tests.unit.client.scripted_cluster import serving
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import eventually
 
 MANY = 2 * BATCH_REPLAYS + 500
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a running node."""
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "letter-tests") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
-        yield cluster.addresses[1]
 
 
 async def status_when(client: Client, question: Callable[[ClusterStatus], bool]) -> ClusterStatus:

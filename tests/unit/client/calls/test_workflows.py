@@ -3,7 +3,7 @@
 import json
 import os
 import re
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -12,8 +12,6 @@ from typing import Any
 
 import pytest
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.client import (
     Client,
     Context,
@@ -35,20 +33,11 @@ from raftsched.client import (
 from raftsched.client.messages.results import MAX_RESULT_BYTES
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import eventually
 
 PAGE = Path(__file__).resolve().parents[4] / "docs" / "workflows.md"
 ONCE = RetryPolicy(max_attempts=1)
 ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.UPSTREAM_FAILED, JobState.CANCELLED)
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a running node."""
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "workflow-tests") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
-        yield cluster.addresses[1]
 
 
 @asynccontextmanager

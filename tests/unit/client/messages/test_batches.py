@@ -57,11 +57,11 @@ def test_a_time_arrives_as_the_same_instant(moment: datetime) -> None:
 
 async def test_no_batch_follows_a_refused_one_and_its_error_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "BATCH_JOBS", 10)
-    for good in (15, 35):
+    for valid_count in (15, 35):
         async with JobsNode() as node, Client([node.address]) as client:
             node.script.append(refusal(grpc.StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", field="jobs[3].handler"))
             with pytest.raises(InvalidField) as refused:
-                await client.create_many([*[JobSpec("h")] * good, JobSpec("h", name="")])
+                await client.create_many([*[JobSpec("h")] * valid_count, JobSpec("h", name="")])
             assert (refused.value.field, refused.value.created_ids, len(node.requests)) == ("jobs[3].handler", (), 1)
 
 

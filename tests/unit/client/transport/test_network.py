@@ -36,7 +36,7 @@ async def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.Monkey
         assert proxy.connections == 0
 
 
-@pytest.mark.usefixtures("_hasty")
+@pytest.mark.usefixtures("_short_timeouts")
 async def test_one_timeout_replaces_all_connections_that_a_firewall_dropped() -> None:
     async with (
         JobsNode() as node,
@@ -51,7 +51,7 @@ async def test_one_timeout_replaces_all_connections_that_a_firewall_dropped() ->
         await eventually(lambda: (first.open_connections, second.open_connections) == (1, 0))
 
 
-@pytest.mark.usefixtures("_hasty")
+@pytest.mark.usefixtures("_short_timeouts")
 async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     gate = asyncio.Event()
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
@@ -68,7 +68,7 @@ async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monke
         await eventually(lambda: proxy.open_connections == 1)
 
 
-@pytest.mark.usefixtures("_hasty")
+@pytest.mark.usefixtures("_short_timeouts")
 async def test_a_slow_handshake_is_not_restarted() -> None:
     async with JobsNode() as node, FaultyProxy(node.address, connect_s=0.5) as proxy:
         pool = channels.ChannelPool([proxy.address])
@@ -82,7 +82,7 @@ async def test_a_slow_handshake_is_not_restarted() -> None:
         assert proxy.connections == 1
 
 
-@pytest.mark.usefixtures("_hasty")
+@pytest.mark.usefixtures("_short_timeouts")
 async def test_attempts_get_more_time_after_a_slow_response() -> None:
     given_s = []
 

@@ -24,7 +24,7 @@ async def test_a_client_picks_up_rotated_files_named_in_the_variables(
     for name, value in variables_of(own).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", "~/certs/authority.pem")
+    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", "~/certs/authority.pem")  # released name
     credentials = Credentials(NodeConfig(1, tmp_path, "127.0.0.1:7100", {1: "127.0.0.1:7100"}, tls=certs.node()))
     core = LocalCore(tmp_path)
     server = ApiServer(core, listen="127.0.0.1:0", credentials=grpc_credentials(credentials))
@@ -48,14 +48,18 @@ def test_a_tests_cluster_ignores_the_variables(monkeypatch: pytest.MonkeyPatch, 
         assert cluster.client.create("echo").id == 1
 
 
+# The suffix of the CA's variable, and the CA's files.
+CA, CA_CERTIFICATE, CA_KEY = "AUTHORITY", "authority.pem", "authority.key"  # released name
+
+
 @pytest.mark.parametrize(
     ("files", "field", "problem"),
     [
-        ({"CERTIFICATE": "me.pem", "KEY": "me.key"}, "AUTHORITY", "must be set too"),
-        ({"AUTHORITY": "authority.pem", "KEY": "me.key"}, "CERTIFICATE", "must be set too"),
-        ({"AUTHORITY": "none.pem"}, "AUTHORITY", "none.pem: No such file"),
-        ({"AUTHORITY": "me.key"}, "AUTHORITY", "not a CA certificate"),
-        ({"AUTHORITY": "authority.pem", "CERTIFICATE": "me.pem", "KEY": "authority.key"}, "CERTIFICATE", "its unenc"),
+        ({"CERTIFICATE": "me.pem", "KEY": "me.key"}, CA, "must be set too"),
+        ({CA: CA_CERTIFICATE, "KEY": "me.key"}, "CERTIFICATE", "must be set too"),
+        ({CA: "none.pem"}, CA, "none.pem: No such file"),
+        ({CA: "me.key"}, CA, "not a CA certificate"),
+        ({CA: CA_CERTIFICATE, "CERTIFICATE": "me.pem", "KEY": CA_KEY}, "CERTIFICATE", "its unenc"),
     ],
 )
 def test_a_wrong_variable_is_named_unless_credentials_are_given(
@@ -68,5 +72,5 @@ def test_a_wrong_variable_is_named_unless_credentials_are_given(
     with pytest.raises(InvalidField, match=problem) as caught:
         Client()
     assert caught.value.field == f"RAFTSCHED_TLS_{field}"
-    for given in (NO_TLS, TlsFiles(certs.authority)):
+    for given in (NO_TLS, TlsFiles(tmp_path / CA_CERTIFICATE)):
         assert tls.chosen_credentials(given) is given
