@@ -127,11 +127,11 @@ def test_a_replay_that_fails_changes_nothing(world: Graph) -> None:
 
 @pytest.mark.parametrize("every_ms", [0, 60_000])
 def test_a_cancelled_replay_does_not_clear_the_failure(world: Graph, every_ms: int) -> None:
-    top, follower = world.create([[], [0]], rules={1: NONE_FAILED}, every_ms=every_ms)
+    top, downstream = world.create([[], [0]], rules={1: NONE_FAILED}, every_ms=every_ms)
     world.node.do(replay(world.finish(top, fail=True)))
     world.node.want(JobCancelled, cancel(top))
     world.drain()
-    assert (world.state(follower), world.fired(follower)) == (UPSTREAM_FAILED, 0)
+    assert (world.state(downstream), world.fired(downstream)) == (UPSTREAM_FAILED, 0)
 
 
 def test_two_failed_upstreams_must_both_be_replayed(world: Graph) -> None:

@@ -51,24 +51,24 @@ def test_a_result_stays_while_a_replay_far_upstream_can_revive_its_downstream(wo
 
 
 def test_a_result_is_deleted_when_the_last_of_many_downstreams_is_cancelled(world: Graph) -> None:
-    root, _, *followers = world.create([[], [], *[[0, 1]] * 9])
+    root, _, *downstreams = world.create([[], [], *[[0, 1]] * 9])
     result = world.finish(root)
-    for follower in followers[:-1]:
-        world.node.do(command_pb2.CancelJob(job=follower))
+    for downstream in downstreams[:-1]:
+        world.node.do(command_pb2.CancelJob(job=downstream))
     assert result in reclaimed(world, limit=2)
-    world.node.do(command_pb2.CancelJob(job=followers[-1]))
+    world.node.do(command_pb2.CancelJob(job=downstreams[-1]))
     assert result not in reclaimed(world, limit=2)
 
 
 def test_later_ticks_are_deleted_while_the_result_for_a_failed_run_stays(world: Graph) -> None:
-    root, follower = world.create([[], [0]], every_ms=MINUTE_MS)
+    root, downstream = world.create([[], [0]], every_ms=MINUTE_MS)
     runs = []
     for minute in range(5):
-        runs += [world.finish(root), world.finish(follower, fail=minute in (1, 2))]
+        runs += [world.finish(root), world.finish(downstream, fail=minute in (1, 2))]
         world.node.advance(MINUTE_MS)
     assert reclaimed(world) == runs[2:6]
     replay(world, runs[3])
-    world.finish(follower)
+    world.finish(downstream)
     assert [one for one in reclaimed(world) if one in runs] == runs[4:6]
 
 

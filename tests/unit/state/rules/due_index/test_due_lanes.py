@@ -40,13 +40,13 @@ def test_requested_rows_that_are_missing_or_not_due_are_ignored(node: Node) -> N
 def test_recurring_jobs_and_retries_can_fire_ahead_too(node: Node) -> None:
     (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
     node.fire()
-    held = node.lease(node.open_session(ttl_ms=3_600_000))
-    node.fail(held.token, held.executions)
+    leased = node.lease(node.open_session(ttl_ms=3_600_000))
+    node.fail(leased.token, leased.executions)
     node.advance(MINUTE_MS)
     due_keys = [key for key, _ in node.table("due")]
     assert sorted(key[keys.DUE_EXECUTION] for key in due_keys) == [
         keys.NO_EXECUTION,
-        id_columns.pack_ids(held.executions),
+        id_columns.pack_ids(leased.executions),
     ]
     assert fire_ahead(node, *due_keys).count == 2
     assert node.machine.ready_by_queue["default"] == 1, "the other occurrence is skipped"

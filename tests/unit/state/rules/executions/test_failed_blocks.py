@@ -74,13 +74,13 @@ def history(node: Node, seed: int, level: int) -> list[object]:
     for _ in range(8):
         node.fire()
         leased = node.lease(session, chance.randint(40, 150))
-        held = [execution for execution in leased.executions if chance.random() < 0.97]
-        node.start(leased.token, held[:9])
-        if held:
-            node.do(command_pb2.CancelExecution(execution=held[0]))
-        cut = chance.randint(0, len(held))
-        message = report(node, leased.token, chance.sample(held[:cut], cut), **chance.choice(KINDS))
-        message.MergeFrom(report(node, leased.token, [*held[cut:], 9_999], **chance.choice(KINDS)))
+        leased_ids = [execution for execution in leased.executions if chance.random() < 0.97]
+        node.start(leased.token, leased_ids[:9])
+        if leased_ids:
+            node.do(command_pb2.CancelExecution(execution=leased_ids[0]))
+        cut = chance.randint(0, len(leased_ids))
+        message = report(node, leased.token, chance.sample(leased_ids[:cut], cut), **chance.choice(KINDS))
+        message.MergeFrom(report(node, leased.token, [*leased_ids[cut:], 9_999], **chance.choice(KINDS)))
         node.advance(chance.choice((1, 5, 5, 5, 5, 31_000)))
         seen += [send(node, message, level), send(node, message, level)]
         node.do(command_pb2.CancelExecution(execution=chance.randint(1, 60)))
@@ -181,8 +181,8 @@ def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch:
 def test_a_search_by_error_finds_failures_that_share_a_row(node: Node, wanted: dict[str, Any]) -> None:
     leased = node.run(node.open_session(), 40)
     send(node, report(node, leased.token, leased.executions[:30], error_class="Down"))
-    walk = newest_first(node.machine.view(), execution_pb2.ExecutionFilter(**wanted), 40, only_failed=True)
-    assert [step.position for step in walk if step.found] == list(range(30, 0, -1))
+    scan = newest_first(node.machine.view(), execution_pb2.ExecutionFilter(**wanted), 40, only_failed=True)
+    assert [step.position for step in scan if step.found] == list(range(30, 0, -1))
 
 
 def test_a_report_on_the_highest_ids_is_stale(node: Node) -> None:

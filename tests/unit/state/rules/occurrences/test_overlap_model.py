@@ -74,7 +74,7 @@ class Run:
             )
             self.models[job] = Model(policy, limit)
         self.session = node.open_session(ttl_ms=DAY_MS)
-        self.held: list[tuple[int, int]] = []
+        self.leases: list[tuple[int, int]] = []
         self.minutes = 0
 
     def tick(self) -> None:
@@ -97,11 +97,11 @@ class Run:
 
     def lease(self) -> None:
         leased = self.node.lease(self.session, limit=self.chance.randrange(1, 6))
-        self.held += [(leased.token, number) for number in leased.executions]
+        self.leases += [(leased.token, number) for number in leased.executions]
 
     def finish(self) -> None:
-        if self.held:
-            token, number = self.held.pop(self.chance.randrange(len(self.held)))
+        if self.leases:
+            token, number = self.leases.pop(self.chance.randrange(len(self.leases)))
             before = self.node.execution(number)
             how = self.chance.choice(("ack", "fail", "bury", "release", "cancel"))
             if how == "ack":
@@ -119,7 +119,7 @@ class Run:
     def lose_session(self) -> None:
         self.node.do(command_pb2.CloseSession(session=self.session))
         self.session = self.node.open_session(ttl_ms=DAY_MS)
-        self.held = []
+        self.leases = []
 
     def replay(self) -> None:
         dead = [keys.unpack_dead_letter(key)[2] for key, _ in self.node.table("dead_letters")]
