@@ -282,7 +282,7 @@ BUGS = (
     Bug(
         "runs with the new payload",
         "an update that does not keep the payload of what is under way",
-        lambda: mock.patch.object(update, "_with_its_payload", return_value=[]),
+        lambda: mock.patch.object(update, "_executions_using_job_payload", return_value=[]),
         ("ran with the payload", "and with another before"),
         ("workers",),
         client_pause_s=(0.05, 0.3),
@@ -310,7 +310,7 @@ BUGS = (
     Bug(
         "leases beyond limits",
         "the look at what is leased under a limit removed",
-        lambda: mock.patch.object(limits.Limits, "room", return_value=None),
+        lambda: mock.patch.object(limits.Limits, "capacity", return_value=None),
         "are leased under a limit of",
         (),
         client_pause_s=(0.02, 0.1),

@@ -35,9 +35,7 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def _retire_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
-    """Flags a retiring workflow's steps, which keeps a resume by name from restarting a root that the apply has
-    stopped.
-    """
+    """Flags a retiring workflow's steps, so that a resume by name does not restart its stopped roots."""
     writer, is_pruned = context.writer, get_declaration(context.writer, operation.declaration) is None
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(operation.declaration), keys.pack_id(operation.first))

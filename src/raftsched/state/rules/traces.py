@@ -28,9 +28,7 @@ def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> No
 
 
 def of_block(context: ApplyContext, leased: Sequence[Group]) -> list[worker_pb2.TraceContext]:
-    """Returns the distinct trace contexts of the leased executions, each with the ids of the executions that it applies
-    to.
-    """
+    """Returns the distinct trace contexts of the leased executions, each with its execution ids."""
     if not context.writer.has_rows(context.tables.traces):
         return []
     execution_keys = groups.numbers(leased)

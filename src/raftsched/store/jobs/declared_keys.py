@@ -58,7 +58,7 @@ def operations_of(first: int) -> bytes:
 
 
 def operation(first: int, token: int) -> bytes:
-    """Returns the key of the operation that the command with this token started. The value is an internal.v1.Walk."""
+    """Returns the key of the operation that the command with this token started. The value is a WorkflowOperation."""
     return operations_of(first) + keys.pack_id(token)
 
 

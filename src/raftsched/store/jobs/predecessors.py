@@ -38,9 +38,7 @@ def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
 
 
 def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:
-    """Returns the stored retired steps that had this job name, as step id -> the RETIRING key of the step's
-    workflow.
-    """
+    """Returns the retired steps that had this job name, as step id -> the RETIRING key of its workflow."""
     prefix = declared_keys.retired_steps(declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     found = with_prefix(reader, reader.tables.declared, prefix)
     return {keys.unpack_id(key.removeprefix(prefix)): retiring_key for key, retiring_key in found}

@@ -34,9 +34,7 @@ def successor_of(reader: Reader, job_key: bytes) -> bytes:
 
 
 def newest_job_at_suppression(reader: Reader, job_key: bytes) -> bytes:
-    """Returns the key of the cluster's newest job at the time when this job was suppressed, or b"" if it is not
-    suppressed.
-    """
+    """Returns the key of the newest job at the time when this job was suppressed, or b"" if it is not suppressed."""
     row = _row(reader, job_key)
     return row[len(SUPPRESSED) :] if row.startswith(SUPPRESSED) else b""
 

@@ -201,8 +201,9 @@ def _check_each(column: Sequence[int], is_valid: Callable[[int], bool], problem:
 
 
 def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
-    """Returns the end of an interval schedule, or MAX_MS. A cron schedule needs no check, since its ticks stop at its
-    end.
+    """Returns the end of an interval schedule, or MAX_MS.
+
+    A cron schedule needs no check, since its ticks stop at its end.
     """
     schedule = command_pb2.Schedule.FromString(new.schedule)
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS

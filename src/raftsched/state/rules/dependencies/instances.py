@@ -101,9 +101,7 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
 def _next_times_ms(
     context: ApplyContext, job: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
-    """Returns the times of the next instances to process, and the time after which to resume (0 if these
-    are the last).
-    """
+    """Returns the times of the next instances, and the time after which to resume (0 if these are the last)."""
     limit = INSTANCES_AT_ONCE if context.level >= levels.LEVEL_3 else None
     found = kept_times_ms(context, job.job_key, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
@@ -342,8 +340,9 @@ def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: In
 
 
 def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, execution: int) -> None:
-    """Records the instance as FIRED. `execution` is 0 if the occurrence was skipped, which the downstreams
-    then learn.
+    """Records the instance as FIRED.
+
+    `execution` is 0 if the occurrence was skipped, which the downstreams then learn.
     """
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, job, instance_ms, state)

@@ -144,9 +144,7 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
 
 def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
-    """Queues a new check of the instances that were set aside for a discarded dead letter, in its job and
-    downstream.
-    """
+    """Queues a check of the instances that a discarded dead letter has kept, in its job and downstream."""
     if context.level < levels.LEVEL_3 or not context.graph.has_edges:
         return
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))

@@ -124,9 +124,7 @@ def starts_freely(profile: Profile) -> bool:
 def _eligible_instances(
     context: ApplyContext, successes: Sequence[_Success]
 ) -> tuple[dict[bytes, _Target], dict[bytes, Kept]]:
-    """Returns the instances that the fast path can handle, and the Kept rows of jobs with a new instance,
-    by job key.
-    """
+    """Returns, by job key, the instances fit for the fast path, and the Kept rows of jobs with a new instance."""
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
     leaving = _flagged_upstreams(context, successes)
@@ -173,9 +171,7 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Returns the rows of those jobs that are BLOCKED and idle, and need no check of overlap policy or
-    start deadline.
-    """
+    """Returns the rows of those jobs that are BLOCKED, idle, and need no overlap tracking or start deadline."""
     found = context.writer.get_many(context.tables.jobs, job_keys)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
     plain = {key for key, profile in profiles.items() if starts_freely(profile)}

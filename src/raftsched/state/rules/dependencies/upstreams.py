@@ -44,9 +44,7 @@ def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:
 
 
 def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[int, Sequence[Upstream]]]:
-    """Returns (execution id, upstreams) for each execution that has upstreams, listed in the order of the job's
-    request.
-    """
+    """Returns (execution id, upstreams) for each execution that has upstreams, in their declared order."""
     # Cursors are reused because LMDB finds a key near the cursor's last position without a search from the root.
     tables = context.tables
     wait_row, extra, name_of = (

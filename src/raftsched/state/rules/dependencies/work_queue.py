@@ -139,9 +139,7 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
 
 
 def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
-    """Builds the CLOSE items for the instances that started these executions, for the recurring jobs among
-    `job_keys`.
-    """
+    """Builds CLOSE items for the instances behind these executions, for the recurring jobs in `job_keys`."""
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
     waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
     recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}

@@ -104,9 +104,7 @@ class _Policy:
         self._known: dict[tuple[bytes, int, int], int] = {}
 
     def by_retry_time(self, whole: Segment, first_began_ms: int) -> Iterator[tuple[Segment, int]]:
-        """Yields the whole segment with its retry time if that time is uniform, or else each execution with
-        its time.
-        """
+        """Yields (segment, retry time): once if all executions have the same time, otherwise per execution."""
         failed = whole.failures + 1
         retry_ms, *others = {self._shared_ms(key, failed, first_began_ms) for key in set(whole.profile_keys())}
         # Each dead letter gets a separate row, because dead letters are replayed and discarded individually.

@@ -204,8 +204,7 @@ def lose(
 def without_late(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Filters the PENDING executions that were picked for a lease, and returns the keys and rows of those that may
-    start.
+    """Returns the keys and rows of those executions, picked for a lease, that may still start.
 
     Executions past their `max_elapsed` become dead letters.
     """

@@ -56,11 +56,10 @@ def count_leased(context: ApplyContext, session: int) -> int:
 
 
 def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Group] = ()) -> None:
-    """Removes `executions`, a column of packed ids, from their block. Deletes the block and its deadlines if it is
-    empty.
+    """Removes `executions`, a column of packed ids, from their block.
 
-    The caller may pass the same executions as `found`. That saves a read if part of a block with several profiles is
-    removed.
+    Deletes the block and its deadlines if it is empty. The caller may pass the same executions as `found`. That saves a
+    read if part of a block with several profiles is removed.
     """
     block = _existing(context, key)
     left = _without(block.executions, executions)

@@ -36,11 +36,10 @@ def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
-    """Returns the row with the attempt shifted to end now, if it is reported very late. The attempt's record is
-    unchanged.
+    """Returns the row with the attempt shifted to end now, if it is reported very late.
 
-    The clock may have jumped ahead between the attempt and the start of its backoff. A later rewind uses the row's end
-    time to decide whether the backoff was computed by the wrong clock.
+    The attempt's record is unchanged. The clock may have jumped ahead between the attempt and the start of its backoff.
+    A later rewind uses the row's end time to decide whether the backoff was computed by the wrong clock.
     """
     ended_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
     if not is_reported_late(context, ended_ms):

@@ -41,9 +41,7 @@ def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick
 
 
 def track_new_executions(context: ApplyContext, batch: Batch) -> None:
-    """Registers the batch's new executions for overlap tracking and start deadlines, for jobs from
-    `select_batchable`.
-    """
+    """Sets up overlap tracking and start deadlines for the new executions of the jobs from `select_batchable`."""
     for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
         if job_key in batch.followed:
             (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]

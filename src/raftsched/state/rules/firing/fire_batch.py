@@ -32,8 +32,9 @@ _EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
 
 @dataclass(slots=True)
 class DueJobs:
-    """Parallel columns that describe due jobs: the (shard, due time) prefix of the due key, the key, the row and the
-    lane.
+    """Due jobs, as parallel columns.
+
+    `places` has the (shard, due time) prefix of each job's due key. `lanes` has the subqueue that its execution enters.
     """
 
     places: Sequence[bytes]

@@ -20,9 +20,7 @@ _tenant_queue_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
 
 
 def is_predictable(lanes: Collection[bytes]) -> bool:
-    """Whether the lease order of these distinct lanes can be predicted: they are few, or each has a separate tenant
-    queue.
-    """
+    """Whether these distinct lanes have a predictable lease order: they are few, or share no tenant queue."""
     return len(lanes) <= FEW_LANES or len(set(map(_tenant_queue_of, lanes))) == len(lanes)
 
 

@@ -122,9 +122,7 @@ def count_some(context: ApplyContext, limit: int) -> None:
 
 
 def _take(context: ApplyContext, left: bytes, table: lmdb._Database, limit: int) -> list[tuple[bytes, bytes]]:
-    """Returns the table's next uncounted rows, highest key first, and advances the migration cursor stored under
-    `left`.
-    """
+    """Returns the next uncounted rows, highest key first, and advances the cursor stored under the key `left`."""
     if (highest := context.writer.get(context.tables.stored_counts, left)) is None:
         return []
     cursor = context.writer.cursor(table)

@@ -82,9 +82,7 @@ def start(
 
 
 def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the policy would skip an occurrence now, because too many executions are unfinished or the
-    queue is full.
-    """
+    """Whether the policy would skip an occurrence now, for too many unfinished executions or a full queue."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     inherited = len(predecessor_runs.inherited_executions(context, job_key))
     if settings.overlap == _SKIP:

@@ -54,9 +54,7 @@ def watch_again(context: ApplyContext, released: Sequence[Segment]) -> None:
 def watch_queued(
     context: ApplyContext, settings: Profile, job_key: bytes, place: int, scheduled_for_ms: int, cause: int
 ) -> None:
-    """Sets a timer for the start deadline of the occurrence with the sequence number `place` in the job's overlap
-    queue.
-    """
+    """Sets a timer for the start deadline of a queued occurrence. `place` is its sequence number in the queue."""
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
         key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(job_key), place)

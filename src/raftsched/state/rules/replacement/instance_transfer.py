@@ -19,7 +19,8 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
-# The most upstream outcomes that are replayed to one successor from instances, and again from new upstreams.
+# The most upstream outcomes that one successor inherits from instances. The same bound applies to the past executions
+# of new upstreams, and to their skips.
 _MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
@@ -34,11 +35,11 @@ def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_job: bytes) -> None:
-    """Replays the outcomes in the job's unstarted instances to its successor.
+    """Notifies the successor of the upstream outcomes in the job's unstarted instances.
 
-    Also replays what the successors of replaced upstreams have finished since the apply began. These are the upstreams
-    with keys above `newest_job`, the newest job at the time when the apply suppressed this job. `newest_job` is empty
-    if the job was not suppressed.
+    The successor is also notified of what the upstreams' successors have finished since the apply began. These are the
+    upstreams with keys above `newest_job`, the newest job at the time when the apply suppressed this job. `newest_job`
+    is empty if the job was not suppressed.
 
     If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
     may already have finished those ticks, so the successor would wait forever.
@@ -72,11 +73,11 @@ def _transfer_unstarted(
     old_upstream_of: Mapping[bytes, bytes],
     missed: Sequence[Work],
 ) -> None:
-    """Notifies the successor of the outcomes in each unstarted instance. Instances beyond the limit are recorded as
-    skipped.
+    """Notifies the successor of the outcomes in each unstarted instance.
 
-    `old_upstream_of` maps each recurring upstream of the successor to the job's corresponding upstream. It is empty if
-    one of them has no counterpart. `missed` has the outcomes that the caller will replay afterwards.
+    Instances beyond the limit are recorded as skipped. `old_upstream_of` maps each recurring upstream of the successor
+    to the job's corresponding upstream. It is empty if one of them has no counterpart. `missed` has the outcomes that
+    the caller will deliver afterwards.
     """
 
     @cache

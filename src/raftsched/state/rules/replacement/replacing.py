@@ -1,8 +1,8 @@
 """Replaces a job or workflow with its newly created successor. From level 3 on.
 
-The predecessor's schedule ends at once. Work that it has not begun moves to the successor where possible: missed ticks,
-the overlap queue of a paused job, and unstarted instances. The rest is recorded as skipped. Executions in flight and
-backfills continue, and retirement.py cancels the predecessor after them.
+The predecessor's schedule ends at once. Its missed ticks, its unstarted instances and, if it is paused, its overlap
+queue move to the successor where possible, and are otherwise recorded as skipped. Its executions, its backfills and an
+unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
 
 A single job is treated as a workflow of one step. A *root* is a job without upstreams.
 """
@@ -119,10 +119,10 @@ def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration,
 def _may_keep_pace(
     context: ApplyContext, jobs: Mapping[bytes, bytes], successor_of: Mapping[bytes, bytes | None]
 ) -> bool:
-    """Whether the successors can continue a paced catch-up (`catch_up_interval`), so that the missed ticks need not
-    fire now.
+    """Whether the successors can continue a paced catch-up (`catch_up_interval`).
 
-    That requires all roots to be paced and at the same tick, each with a successor that has the same ticks.
+    The missed ticks then need not fire now. All roots must be paced and at the same tick, and each must have a
+    successor with the same ticks.
     """
     roots = {job_key: job_row for job_key, job_row in jobs.items() if retirement.is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(

@@ -40,10 +40,10 @@ class CutoffFinder:
         return self._steps <= 0
 
     def of(self, job_key: bytes, newest: int, keep: int) -> int:
-        """Returns the id of the oldest execution to keep, or 0 to keep all. During a count, returns the previous
-        cutoff.
+        """Returns the id of the oldest execution to keep, or 0 to keep all.
 
-        `newest` is the job's newest execution, and `keep` its `max_executions`.
+        During a count, returns the previous cutoff. `newest` is the job's newest execution, and `keep` its
+        `max_executions`.
         """
         known = self._known.get(job_key)
         if known is None:

@@ -27,8 +27,7 @@ _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind
 
 
 def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
-    """Deletes finished executions, given in ascending id order, with their attempts, output, progress, results and
-    payloads.
+    """Deletes finished executions with their attempts, output, progress, results and payloads. The keys must ascend.
 
     A later execution of the job may still point to a deleted one. The history then ends there, unless the caller writes
     a gap row (executions/gaps.py).

@@ -424,7 +424,7 @@ def test_a_lease_lists_the_upstream_executions(world: Graph) -> None:
     node.release(last.token, last.executions)
     last = node.lease(world.session)
     assert upstreams_in(last) == {last.executions[0]: [("right", right, of_right), ("left", left, of_left)]}
-    # Outside a workflow, upstreams have no step names.
+    # Outside a workflow, upstreams have no step names. An upstream that never ran has the execution id 0.
     (waiting,) = node.create(due_ms=node.now_ms + 1_000)
     node.do(cancel(waiting))
     world.create([[]], outside={0: [waiting, left]}, rules={0: ALL_DONE})

@@ -178,9 +178,7 @@ def test_10_000_jobs_each_run_once_after_those_they_wait_for(tmp_path: Path) -> 
 
 
 class TickModel:
-    """Derives the expected state of each job and tick in a recurring graph, from the outcomes in their order of
-    arrival.
-    """
+    """Derives the expected state of each job and tick of a recurring graph from the outcomes, in their order."""
 
     def __init__(self, upstreams: list[list[int]], rules: dict[int, Rule], recurring: list[bool]) -> None:
         self.upstreams, self.rules, self.recurring = upstreams, rules, recurring

@@ -162,9 +162,7 @@ class DueIndex(RuleBasedStateMachine):
             del self.kinds[key]
 
     def ready(self, shards: set[int]) -> list[bytes]:
-        """Returns the due keys in firing order: each shard continues through the second of another shard's earliest
-        key.
-        """
+        """Returns the due keys in firing order: a shard continues to the end of another shard's first second."""
         left = {
             shard: sorted(
                 key

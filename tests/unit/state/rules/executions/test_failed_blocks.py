@@ -59,7 +59,7 @@ def send(node: Node, message: worker_pb2.Fail, level: int = levels.LEVEL_2) -> l
 def visible(node: Node) -> list[object]:
     view = node.machine.view()
     records = [get_execution(view, keys.unpack_id(key)) for key, _ in node.table("executions")]
-    tables = [node.table(name) for name in ("due", "ready", "leases", "dead_letters", "census")]
+    tables = [node.table(name) for name in ("due", "ready", "leases", "dead_letters", "census")]  # released name
     return [*[(record, attempts_of(view, record)) for record in records if record], *tables, kept(view)]
 
 

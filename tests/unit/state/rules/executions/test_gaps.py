@@ -40,9 +40,7 @@ def session(node: Node) -> int:
 
 
 def run(node: Node, session: int, ends: str) -> None:
-    """Runs one execution a minute per character of `ends`: s succeeds, d becomes a dead letter, t is a trigger that
-    does.
-    """
+    """Runs one execution per character of `ends`: s succeeds, d is a dead letter, t is a triggered dead letter."""
     for end in ends:
         node.advance(MINUTE_MS)
         node.fire()

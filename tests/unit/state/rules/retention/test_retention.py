@@ -243,9 +243,7 @@ def test_dead_letters_do_not_block_the_deletion_of_newer_executions(node: Node, 
 
 
 def test_executions_stay_as_long_as_an_older_one_is_in_flight(node: Node, session: int) -> None:
-    """Otherwise the history would no longer lead to the unfinished execution, which would survive a cancel
-    of its job.
-    """
+    """Otherwise a cancel of the job could no longer find the unfinished execution in its history."""
     allow = {"overlap": job_pb2.OVERLAP_POLICY_ALLOW, "initial_backoff_ms": DAY_MS, "max_backoff_ms": DAY_MS}
     (job,) = node.create(ticks_ms=TICKS, **allow)
     node.advance(MINUTE_MS)

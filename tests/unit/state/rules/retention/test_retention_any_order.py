@@ -1,5 +1,6 @@
-"""Retention interleaved with random commands keeps indexes consistent, and keeps unfinished executions and dead
-letters.
+"""Interleaves retention with random commands.
+
+Indexes must stay consistent, and unfinished executions and dead letters must stay.
 """
 
 import random

@@ -16,8 +16,8 @@ TICKS = minutely(10_000)
 
 def of_jobs(node: Node) -> set[str]:
     """Returns the tables that still have rows belonging to jobs."""
-    tables = ("jobs", "sorted_names", "payloads", "extras", "skipped", "due", "starved", "deadlines", "backfills")
-    return {table for table in tables if node.table(table)}
+    tables = ("jobs", "sorted_names", "payloads", "extras", "skipped", "due", "deadlines", "backfills")
+    return {table for table in (*tables, "starved") if node.table(table)}  # released name
 
 
 def test_a_job_cancelled_before_it_ran_expires_by_its_cancel_time(node: Node) -> None:
