@@ -206,7 +206,7 @@ def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A cancel does not search beyond a gap, so an unfinished execution behind a gap would keep running."""
-    monkeypatch.setattr(retention, "_PASS_AT_MOST", 3)
+    monkeypatch.setattr(retention, "_MAX_STEPPED_OVER", 3)
     node.create(ticks_ms=TICKS, max_attempts=5, overlap=ALLOW, initial_backoff_ms=DAY_MS, max_backoff_ms=DAY_MS)
     node.advance(MINUTE_MS)
     node.fire()
@@ -223,7 +223,7 @@ def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions
 def test_many_dead_letters_delay_the_deletion_of_newer_executions_by_a_few_passes(
     node: Node, session: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "_PASS_AT_MOST", 3)
+    monkeypatch.setattr(retention, "_MAX_STEPPED_OVER", 3)
     node.create(ticks_ms=TICKS, max_attempts=1)
     run(node, session, "d" * 10 + "sss")
     passes = 0
