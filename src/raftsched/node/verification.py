@@ -98,7 +98,7 @@ class Verifications:
         self._cpu_fraction = cpu_fraction
         self._check: _Check | None = None
         # The open read views: that of the running scan, and those of scans that wait for a cancelled one to end.
-        self._held: list[DetachedView] = []
+        self._detached: list[DetachedView] = []
         # By peer: the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
 
@@ -109,11 +109,11 @@ class Verifications:
         self._machine.commit()
         check = self._check = _Check(self._machine.applied_index, self._clock.monotonic())
         logger.info("verifying state and log", extra={"index": check.index})
-        held = self._store.open_detached_view()
-        self._held.append(held)
-        throttle = _Throttle(check.cancelled, held, self._cpu_fraction, self._store.path)
+        detached = self._store.open_detached_view()
+        self._detached.append(detached)
+        throttle = _Throttle(check.cancelled, detached, self._cpu_fraction, self._store.path)
         self._background.submit(
-            partial(_scan, held, self._store.path, self._log, throttle), partial(self._finished, check, held)
+            partial(_scan, detached, self._store.path, self._log, throttle), partial(self._finished, check, detached)
         )
 
     def poll(self) -> None:
@@ -163,12 +163,14 @@ class Verifications:
         if self._check is not None:
             self._check.cancelled.set()
         self._background.close()
-        for held in self._held:
-            held.close()
+        for detached in self._detached:
+            detached.close()
 
-    def _finished(self, check: _Check, held: DetachedView, result: _ScanResult | None, error: Exception | None) -> None:
-        held.close()
-        self._held.remove(held)
+    def _finished(
+        self, check: _Check, detached: DetachedView, result: _ScanResult | None, error: Exception | None
+    ) -> None:
+        detached.close()
+        self._detached.remove(detached)
         check.duration_ms = round((self._clock.monotonic() - check.began_s) * 1000)
         if isinstance(error, StoreCorrupt):
             check.state, check.problem = cluster_pb2.VERIFICATION_STATE_DAMAGED, error.message
@@ -219,9 +221,11 @@ class _Throttle:
     open, so a large and busy state could fill the disks of all nodes at the same time.
     """
 
-    def __init__(self, cancelled: threading.Event, held: DetachedView, cpu_fraction: float, directory: Path) -> None:
+    def __init__(
+        self, cancelled: threading.Event, detached: DetachedView, cpu_fraction: float, directory: Path
+    ) -> None:
         self._cancelled = cancelled
-        self._held = held
+        self._detached = detached
         self._rest_per_work = 1 / cpu_fraction - 1
         self._since_s = time.monotonic()
         self._directory = directory
@@ -233,18 +237,18 @@ class _Throttle:
             if worked_s >= STRETCH_S:
                 self._cancelled.wait(worked_s * self._rest_per_work)
                 self._since_s = time.monotonic()
-        if self._cancelled.is_set() or self._held.is_blocking_store:
+        if self._cancelled.is_set() or self._detached.is_blocking_store:
             raise _CancelledError
         if (free := shutil.disk_usage(self._directory).free) < self._must_stay_free:
             raise _CancelledError(f"half of the disk's free space was used up meanwhile, {free >> 20} MiB are left")
 
 
-def _scan(held: DetachedView, state: Path, log: RaftLog, throttle: _Throttle) -> _ScanResult:
+def _scan(detached: DetachedView, state: Path, log: RaftLog, throttle: _Throttle) -> _ScanResult:
     """Hashes the state and checks the log, in the background. The state's view is closed before the log is read."""
     try:
-        digest, rows = content_hash(held.view, throttle)
+        digest, rows = content_hash(detached.view, throttle)
     except CORRUPTION_ERRORS as error:
         raise StoreCorrupt(f"{state / 'data.mdb'} is corrupt: {error}") from error
     finally:
-        held.close()
+        detached.close()
     return _ScanResult(digest, rows, log.check(throttle))
