@@ -2,7 +2,7 @@
 name: raftsched
 
 x-container: &container
-  image: localhost/raftsched:0.3.0
+  image: localhost/raftsched:0.4.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

@@ -19,11 +19,10 @@ from tests.webhook_receiver import receiving
 GOLDEN_TESTS = (
     "tests/unit/state",
     "tests/unit/api/alerts/test_alert_service.py",
-    "tests/unit/api/apply/test_apply.py",
+    "tests/unit/api/apply",
     "tests/unit/api/audit/test_audit.py",
     "tests/unit/api/bulk/test_bulk_service.py",
     "tests/unit/api/cluster/test_cluster_changes.py",
-    "tests/unit/api/apply/test_ensure_job.py",
     "tests/unit/api/jobs/test_job_names.py",
     "tests/unit/api/queues/test_queue_service.py",
     "tests/unit/api/workflows/test_workflow_lifecycle.py",
@@ -42,7 +41,8 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
         raise SystemExit(f"{directory} exists: the fixtures of a release never change")
     made.mkdir()
     constraints = Path(shutil.copy(source / ".ci" / "constraints.txt", made))
-    install(scratch / "venv", f"{source}[dev]", "--constraint", constraints)
+    # The release's upgrade tests use pip to install the release before it.
+    install(scratch / "venv", f"{source}[dev]", "pip", "--constraint", constraints)
     python = str(scratch / "venv" / "bin" / "python")
     output_of(*pip_of(scratch / "venv"), "wheel", "--no-deps", "--wheel-dir", made, source)
     _pack(made / "surface.json.xz", output_of(python, "-m", "tests.released.surface").encode())

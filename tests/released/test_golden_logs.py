@@ -11,7 +11,7 @@ from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import difference
 from tests.released.releases import FIRST, RELEASES, Released
 
-LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs"}
+LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs", 3: "progress"}
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)

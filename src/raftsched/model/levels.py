@@ -11,13 +11,14 @@ from raftsched.model.errors import NodeTooOld
 LEVEL_1 = 1
 LEVEL_2 = 2
 LEVEL_3 = 3
+LEVEL_4 = 4
 
 # The first release that runs each level.
-RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0"}
+RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_4: "0.4.0"}
 
 # The levels that this release runs.
 LOWEST = LEVEL_1
-HIGHEST = LEVEL_3
+HIGHEST = LEVEL_4
 
 
 def require(needed: int, current: int, *, field: str) -> None:
