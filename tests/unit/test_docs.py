@@ -9,19 +9,16 @@ import pytest
 
 from raftsched import client
 from tests.unit.pages import PAGES, PATHS, ROOT, prose, relative
+from tests.unit.retired_words import retired_words_in
 
 WIDTH = 120
-# These words are capitalised only at the start of a sentence, a heading or a table cell.
-VAGUE_START = re.compile(r"\b(?:What|Who|Those|Which|Of|As)\s.{0,40}")
-THE_RULE_ITSELF = "What, Who, Those, Which, Of or As."
-COMMENT = re.compile(r'""".*?"""|/\*.*?\*/|(?:#|//) [^\n]*', re.DOTALL)
+# Generated and recorded files, and the two files that have to spell the retired words.
+UNCHECKED_FOR_WORDS = re.compile(
+    r"_pb2|\.pb\.go$|\.png$|lock\.json$|go\.sum$|^LICENSE|^bench/results/|^tests/released/\d|retired_words|test_docs\.py"
+)
 PAGE_NAME = re.compile(r"(?:docs/[\w/-]+|[\w/]*[A-Z]{4})\.md\b(?:#[\w-]+)?")
 # The docs tell readers to write these files.
 READERS_FILES = {"mail.py", "manage.py", "send.py", "shop.py"}
-
-
-def vague_sentences(text: str) -> list[str]:
-    return VAGUE_START.findall(" ".join(text.split()).replace(THE_RULE_ITSELF, ""))
 
 
 def links(page: Path) -> list[str]:
@@ -40,36 +37,25 @@ def exists(target: str, origin: Path) -> bool:
     return anchor in {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def comments(source: str) -> str:
-    """The comments and docstrings of Python, JavaScript or a proto."""
-    return " ".join(COMMENT.findall(source))
-
-
 def test_the_checks_notice_faults() -> None:
     readme = ROOT / "README.md"
-    assert exists("docs/schedules.md#when-clocks-change", readme)
+    assert exists("docs/schedules.md#daylight-saving-time", readme)
     assert not exists("docs/schedules.md#no-such-heading", readme)
     assert not exists("docs/no-such-page.md", readme)
-    assert vague_sentences("Jobs wait. What\nis due fires.") == ["What is due fires."]
-    for source in (
-        '"""Jobs wait.\n\nOf each one."""',
-        "x = 1  # Of each one.",
-        "// Of each one.",
-        "/** Of each one. */",
-    ):
-        assert vague_sentences(comments(source))
 
 
 def test_links_lead_to_files_and_headings() -> None:
     assert [(relative(page), link) for page in PAGES for link in links(page) if not exists(link, page)] == []
 
 
-def test_every_page_of_the_manual_can_be_reached_from_the_readme() -> None:
-    reached = [ROOT / "README.md"]
-    for page in reached:
-        linked = {(page.parent / link.partition("#")[0]).resolve() for link in links(page)}
-        reached += linked.intersection(PAGES).difference(reached)
-    assert [relative(page) for page in PAGES if page.is_relative_to(ROOT / "docs") and page not in reached] == []
+def test_the_index_lists_every_page_of_the_manual() -> None:
+    index = ROOT / "docs" / "README.md"
+    listed = {
+        (index.parent / link).resolve() for link in re.findall(r"^\* \[.+?\]\((.+?)\)", prose(index), re.MULTILINE)
+    }
+    assert [
+        relative(page) for page in PAGES if page.is_relative_to(index.parent) and page not in {index, *listed}
+    ] == []
 
 
 def test_source_files_that_the_docs_name_exist() -> None:
@@ -105,20 +91,30 @@ def test_pages_are_wrapped() -> None:
     assert too_long == []
 
 
-def test_sentences_start_with_their_subject() -> None:
-    sources = [
-        path
-        for path in PATHS
-        if path.suffix in {".py", ".js", ".proto"}
-        and relative(path).startswith(("src/", "proto/"))
-        and "_pb2" not in path.name
-    ]
-    assert sources
-    texts = [
-        *((relative(page), prose(page)) for page in PAGES),
-        *((relative(path), comments(path.read_text(encoding="utf-8"))) for path in sources),
-    ]
-    assert [(place, sentence) for place, text in texts for sentence in vague_sentences(text)] == []
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ("The run is under way.", ["under way"]),
+        ("def wake_crews(): ...", ["crews"]),
+        ("class FirePump: ...", ["pump"]),
+        ("MOST_HEIRS = 3", ["heirs"]),
+        ("Their answers were ideal.", ["answers"]),
+        ("message CancelAnswer {", []),
+        ('"damaged": True,  # released name', []),
+    ],
+)
+def test_retired_words_are_noticed_in_prose_and_identifiers(text: str, found: list[str]) -> None:
+    assert [word for _, word, _ in retired_words_in("example.py", text)] == found
+
+
+def test_no_file_uses_a_retired_word() -> None:
+    files = [path for path in PATHS if path.is_file() and not UNCHECKED_FOR_WORDS.search(relative(path))]
+    assert len(files) > 1000
+    assert [
+        f"{relative(path)}:{line}: say {usual!r} instead of {word!r}"
+        for path in files
+        for line, word, usual in retired_words_in(relative(path), path.read_text(encoding="utf-8", errors="replace"))
+    ] == []
 
 
 @pytest.mark.parametrize("settings", [client.JobSpec, client.RetryPolicy, client.Retention])
