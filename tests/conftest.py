@@ -1,19 +1,15 @@
-"""Settings for all tests: seeded examples, a time limit for each test, and no skips in CI."""
+"""Settings for all tests: seeded examples, and a time limit for each test."""
 
 import gc
-import os
 import signal
 from collections.abc import Generator
-from typing import TypeVar
 
 import pytest
 from hypothesis import settings
 
 from tests.waiting import PATIENCE
 
-pytest_plugins = ["tests.selection"]
-
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
+pytest_plugins = ["tests.selection", "tests.skips"]
 
 # These limits end a test that hangs. They include its fixtures, which may have to download a program first.
 TIME_LIMIT_S = 600 * PATIENCE
@@ -44,21 +40,3 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("timeout") is None:
         for item in items:
             item.add_marker(pytest.mark.timeout(SOAK_TIME_LIMIT_S if item.get_closest_marker("soak") else TIME_LIMIT_S))
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    return _refuse_skip_in_ci((yield))
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    return _refuse_skip_in_ci((yield))
-
-
-def _refuse_skip_in_ci(report: Report) -> Report:
-    """With CI set, a skipped test or module fails: a green run must mean that every test ran."""
-    if report.skipped and os.environ.get("CI") and isinstance(report.longrepr, tuple):
-        path, line, reason = report.longrepr
-        report.outcome, report.longrepr = "failed", f"{path}:{line}: CI is set, so no test may be skipped. {reason}"
-    return report

@@ -57,6 +57,15 @@ def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -
     assert output.splitlines()[-1].startswith(summary), output
 
 
+def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> None:
+    *_, heading, first, first_files, second, second_files, _total = outcome_of(
+        tmp_path, {"test_some.py": SKIPS}, f"--rootdir={tmp_path}", CI=""
+    ).splitlines()
+    assert "CONTRIBUTING.md" in heading
+    assert (first, second) == ("no compiler", "no root")
+    assert first_files.strip() == second_files.strip() == "1 in test_some.py"
+
+
 def test_a_test_that_hangs_ends_at_a_limit_that_follows_the_patience(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_PATIENCE="0.001")
