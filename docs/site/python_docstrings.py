@@ -1,0 +1,32 @@
+"""A Griffe extension that turns the SDK's plain-text docstrings and field comments into Markdown."""
+
+import re
+from itertools import takewhile
+from typing import Any
+
+import griffe
+
+# A heading such as "Args:", followed by indented "name: text" entries.
+_ENTRY_LIST = re.compile(r"^(\S.*:)\n((?: {4}[\w*, ]+: .*\n?(?: {8}.*\n?)*)+)", re.MULTILINE)
+_ENTRY = re.compile(r"^ {4}([\w*][\w*, ]*): ", re.MULTILINE)
+
+
+class MarkdownDocstrings(griffe.Extension):
+    def on_instance(self, *, obj: griffe.Object, **_others: Any) -> None:
+        if obj.docstring:
+            obj.docstring.value = _ENTRY_LIST.sub(_as_bullets, obj.docstring.value)
+        elif obj.is_attribute and (comment := _comment_of(obj)):
+            obj.docstring = griffe.Docstring(comment, parent=obj)
+
+
+def _as_bullets(entries: re.Match[str]) -> str:
+    return f"{entries[1]}\n\n" + _ENTRY.sub(r"* `\1`: ", entries[2]).replace("\n" + " " * 8, " ")
+
+
+def _comment_of(field: griffe.Object) -> str:
+    """The comment at the end of the field's line, or else the comment lines above it."""
+    if not field.lineno:
+        return ""
+    *before, own = field.module.lines[: field.lineno]
+    above = takewhile(lambda line: line.startswith("# "), map(str.strip, reversed(before)))
+    return own.partition("  # ")[2] or " ".join(line.removeprefix("# ") for line in reversed(list(above)))
