@@ -20,8 +20,9 @@ class CallerProof(StrEnum):  # released name
 
 @frozen(kw_only=True)
 class Caller:
-    """Who made a call. If a certificate or token gave `name`, `stated_name` is the unverified name that the client
-    sent.
+    """The origin of a call: the caller's name, how it was authenticated, and its network address.
+
+    If `name` comes from a certificate or a token, `stated_name` is the unverified name that the client also sent.
     """
 
     name: str

@@ -99,9 +99,7 @@ class Alarm:
 
 @frozen(kw_only=True)
 class Kept:
-    """The numbers of auxiliary records that the cluster stores in addition to jobs and executions, until
-    they expire.
-    """
+    """Counts of the auxiliary records that the cluster stores until they expire, besides jobs and executions."""
 
     skipped_ranges: int
     attempts: int

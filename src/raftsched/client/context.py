@@ -110,8 +110,9 @@ class Context:
 
     @property
     def idempotency_key(self) -> str:
-        """A key that identifies the occurrence: the job id, "@", and `scheduled_for` in milliseconds since
-        the epoch.
+        """A key that identifies the occurrence, and is the same for all its attempts.
+
+        It consists of the job id, "@", and `scheduled_for` in milliseconds since the epoch.
         """
         return f"{self.job_id}@{self._block.scheduled_for_ms[self._index]}"
 

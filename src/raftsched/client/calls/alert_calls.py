@@ -42,10 +42,10 @@ class AlertCalls(ClientPart):
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Alert]:
-        """Lists the open alerts, cluster alarms first. With `resolved`, lists the resolved alerts instead, newest
-        first.
+        """Lists the open alerts, cluster alarms first.
 
-        `job` is an id or a name. `namespace` defaults to the client's namespace, and "" means all namespaces.
+        With `resolved`, it lists the resolved alerts instead, newest first. `job` is an id or a name. `namespace`
+        defaults to the client's namespace, and "" means all namespaces.
         """
         namespace = self.namespace if namespace is None else namespace
         request = build(alert_pb2.ListAlertsRequest, resolved=resolved, namespace=namespace, page_size=page_size)

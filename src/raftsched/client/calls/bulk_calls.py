@@ -72,8 +72,9 @@ class BulkCalls(ClientPart):
         return bulk_action_value((await self._call(lambda stubs: stubs.bulk.GetBulkAction, request)).action)
 
     async def wait_bulk_action(self, action_id: int, *, timeout_s: float = math.inf) -> BulkAction:
-        """Waits for the action to end, and returns it; after `timeout_s` it is still RUNNING. Raises
-        BulkActionNotFound.
+        """Waits for the bulk action to end, and returns it.
+
+        If `timeout_s` passes first, the returned action is still RUNNING. Raises BulkActionNotFound.
         """
         deadline_s, poll_s = time.monotonic() + checked_timeout(timeout_s), _FIRST_POLL_S
         while True:

@@ -151,11 +151,10 @@ class SearchCalls(ClientPart):
         on_progress: OnProgress | None = None,
         **where: Unpack[ExecutionFilter],
     ) -> Failures:
-        """Groups failures by similar errors and counts them, starting at the newest and stopping soon after
-        `count_up_to`.
+        """Groups failures by similar errors, and counts them.
 
-        Without a `state` filter, it counts executions that are waiting for a retry and dead letters that can be
-        replayed.
+        The count starts at the newest failure, and stops soon after `count_up_to`. Without a `state` filter, it covers
+        executions that are waiting for a retry and dead letters that can be replayed.
         """
         if not isinstance(count_up_to, int) or count_up_to < 1:
             raise InvalidField("must be a positive integer", field="count_up_to")
