@@ -81,7 +81,7 @@ class CoreGate:
     ) -> Result:
         """Submits `command` and returns its result. If the state machine rejects the command, raises the error instead.
 
-        `ops` is the number of operations in the command, which counts towards the node's limit on pending work.
+        `ops` is the command's size in operations, by which Raft limits how many commands share a log entry.
         `at_least_s` is a minimum timeout, which applies even if the caller's deadline is earlier.
         """
         return await self._submit(command, context, ops, at_least_s, None)

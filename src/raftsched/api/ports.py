@@ -43,7 +43,7 @@ class Core(Protocol):
     ) -> Result:
         """Replicates `command`, and returns its result once this node has applied it.
 
-        The callback runs unless the command was rejected. It sees the new state at once, whereas read transactions see
+        `on_applied` runs unless the command was rejected. It sees the new state at once, whereas read transactions see
         it only after the store's next commit.
 
         Raises NoQuorum if the command was certainly not applied, OutcomeUnknown if it may have been or may still be,

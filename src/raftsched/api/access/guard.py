@@ -17,21 +17,49 @@ from google.protobuf.message import Message
 from raftsched.api.access import required_roles, response_filter
 from raftsched.api.access.identities import Identity, identify
 from raftsched.api.access.quotas import Quotas
-from raftsched.api.access.refusals import RefusalLog
 from raftsched.api.access.request_scope import check_jobs, confine
+from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
 from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
-from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant, Refusal
+from raftsched.v1.audit_pb2 import Caller
 
 Behaviour = Callable[[Any, RpcContext], Awaitable[Any]]
 FindJobs = Callable[[View], Iterable[int]]
 
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
 _REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
+
+
+MAX_REFUSALS = 1_000
+
+
+class RefusalLog:
+    """A bounded in-memory log of the calls that this node has refused, or would have refused if roles were enforced.
+
+    ListRefusals reads the log. Operators use it in OBSERVE mode to find callers that still lack a grant.
+    """
+
+    def __init__(self) -> None:
+        # One entry for each caller and method, least recently refused first.
+        self._entries: dict[tuple[bytes, str], Refusal] = {}
+
+    def note(self, caller: Caller, call: str, message: str, now_ms: int) -> None:
+        key = caller.SerializeToString(), call
+        entry = self._entries.pop(key) if key in self._entries else Refusal(caller=caller, call=call)
+        self._entries[key] = entry
+        entry.count += 1
+        entry.message = clipped(message, MESSAGE_MAX_BYTES)
+        entry.last_time.FromMilliseconds(now_ms)
+        if len(self._entries) > MAX_REFUSALS:
+            del self._entries[next(iter(self._entries))]
+
+    def newest_first(self) -> list[Refusal]:
+        return list(reversed(self._entries.values()))
 
 
 class Call:
@@ -171,6 +199,7 @@ class Guard:
         return call
 
     async def _identify_call(self, method: str, context: RpcContext, *, waits: bool = True) -> Call:
+        """Builds the Call. First catches up with the leader if this node's grants may be too stale to authorize it."""
         is_serving = self._core.health == cluster_pb2.NODE_HEALTH_SERVING
         self._was_current |= is_serving
         may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)

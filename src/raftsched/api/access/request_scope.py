@@ -226,6 +226,9 @@ class _RequestCheck:
             _check_queue(self._grant, wanted.queue)
 
     def _visit_queues(self, message: Any, kind: str, namespace: str) -> None:
+        """Checks the queues that a message names, and collects the job and workflow names whose queues need
+        a lookup.
+        """
         if kind == "Job":
             is_update = self._name == "UpdateJobRequest"
             if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
@@ -282,6 +285,7 @@ class _RequestCheck:
         return error
 
     def _check_prunes(self, view: View) -> None:
+        """Raises PermissionDenied if the application owns limits, which only an admin of all namespaces may prune."""
         owner = f"{self._request.namespace or DEFAULT_NAME}/{self._request.application}"
         owned = (get_declaration(view, key) for key in owned_keys(view, owner))
         if any(one is not None and one.kind == apply_pb2.RESOURCE_KIND_LIMIT for one in owned):

@@ -122,8 +122,9 @@ class DeliveryLoop:
         return batches, outdated, min(waits_s, default=None)
 
     async def _send_batch(self, channel: AlertChannel, due: Due) -> None:
+        """Sends a channel's due messages in order. Stops at the first failure, or when this node loses leadership."""
         failures = due.health.failures
-        is_throttled = due.is_held and due.health.state == alert_pb2.CHANNEL_STATE_THROTTLED
+        is_throttled = due.is_suspended and due.health.state == alert_pb2.CHANNEL_STATE_THROTTLED
         try:
             for delivery in due.deliveries:
                 if not self._leads():
@@ -173,5 +174,6 @@ class DeliveryLoop:
 
 
 def _unsent(health: ChannelHealth) -> Outcome:
+    """Returns the outcome of a message that is not attempted because the channel's Retry-After time has not come."""
     until = f"{health.retry_time.ToDatetime():%Y-%m-%d %H:%M:%S} UTC"
     return Outcome(Verdict.UNSENT, f"not sent: the receiver has asked for no messages before {until}")

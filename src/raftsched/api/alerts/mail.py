@@ -67,6 +67,7 @@ class SmtpSession:
         self._is_abandoned = False
 
     async def send(self, email: EmailMessage) -> Outcome:
+        """Sends the e-mail on a new thread, and returns the outcome. Closes the connection if the task is cancelled."""
         ended: Future[Outcome] = Future()
         ended.set_running_or_notify_cancel()
         threading.Thread(target=self._run, args=(email, ended), name="raftsched-mail", daemon=True).start()

@@ -11,6 +11,8 @@ from raftsched.v1 import alert_pb2
 
 
 class Verdict(Enum):
+    """What a delivery attempt means for the message and for its channel."""
+
     DELIVERED = auto()
     # The message will be retried. The channel's other messages are still sent.
     FAILED = auto()

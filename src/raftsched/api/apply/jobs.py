@@ -89,6 +89,7 @@ def rule_text(rule: int) -> str:
 
 
 def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanContext) -> None:
+    """Fills in the plan for a job that exists: no change, an update in place, or a replacement."""
     job = upstreams.job
     compared = Comparison(stored, job, plan.times_before(0), ctx.now_ms)
     plan.result.paused = stored.row.state in rows.PAUSED_STATES or bool(stored.completed_paused_ms)
@@ -140,6 +141,7 @@ def _changes_kind(stored: JobRecord, job: job_pb2.Job, ctx: PlanContext) -> bool
 
 
 def _edges(upstreams: Sequence[int], rule: int, coming: Mapping[int, str]) -> dict[str, str]:
+    """Returns a job's upstream ids and dependency rule as texts by field path, for comparison."""
     texts = [f"the new {coming[one]}" if one in coming else str(one) for one in sorted(upstreams)]
     return {"dependencies.job_ids": ", ".join(texts), "dependencies.rule": rule_text(rule)}
 

@@ -116,6 +116,7 @@ class PlanContext:
         return sorted(downstreams)
 
     def _is_left_waiting(self, namespace: str, downstream: int) -> bool:
+        """Whether a downstream job still waits for upstreams, and is neither listed in this request nor retired."""
         job = get_job(self.view, downstream)
         if job is None or job.row.state not in (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED):
             return False
@@ -204,6 +205,7 @@ class Plan:
         if result.differences and result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED:
             result.outcome = apply_pb2.ENSURE_OUTCOME_UPDATED
         if left := ctx.affected_downstreams(declared.namespace, self.retiring_jobs, prunes=self.change.prunes):
+            # The field name "followers" is released, and is stored in audit records. It means downstream jobs.
             result.differences.insert(0, difference("followers", ", ".join(map(str, left)), "lose this upstream"))
         if lost := ctx.dead_letters_lost(declared.namespace, self.retiring_jobs):
             result.differences.insert(0, difference("dead_letters", f"{lost} to replay", "only to discard"))

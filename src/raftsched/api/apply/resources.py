@@ -59,6 +59,7 @@ class Resource:
         return declared_keys.declaration(*self.name)
 
     def plan(self, ctx: PlanContext) -> Plan:
+        """Returns the resource's plan, which is a no-op if this request id has already been applied to the resource."""
         try:
             with within(self.path):
                 plan = self.planner(self.wanted, ctx)

@@ -101,6 +101,7 @@ class Rollout:
             await self._gate.submit(command_pb2.Command(suppress_jobs=suppress), self._context)
 
     async def _raise_if_refused(self, steps: list[Step]) -> None:
+        """Raises the gate's error if any step needs a higher cluster level, or adds work while the disks are full."""
         for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):
             if refusal is not None:
                 raise refusal

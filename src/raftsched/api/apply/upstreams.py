@@ -88,6 +88,7 @@ def require_existing(upstreams: Upstreams, ctx: PlanContext) -> None:
 
 
 def _upstream(namespace: str, name: str, ctx: PlanContext) -> Upstream | None:
+    """Returns the job that the name will refer to after this request, or None if there is none."""
     if name in ctx.planned:
         return ctx.planned[name]
     if (current := find_job_by_name(ctx.view, namespace, name)) is not None:

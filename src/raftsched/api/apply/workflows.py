@@ -72,6 +72,7 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Pla
 
 
 def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> None:
+    """Gives the name to the existing unnamed workflow `adopt_id`, so that apply manages it from now on."""
     size = workflow_size(ctx.view, wanted.adopt_id)
     jobs = ctx.view.get_many(ctx.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
     profiles = {job_row[rows.JOB_PROFILE] for _, job_row in jobs}
@@ -108,6 +109,7 @@ def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRec
 
 
 def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
+    """Fills in the plan for a workflow that exists: no change, updates of its steps, or a replacement."""
     live = [name for name in stored if _live_job(stored, name)]
     reshaped = differences.of_sets("nodes", live, (node.name for node in nodes))
     settings, has_ended = [], False
@@ -200,6 +202,7 @@ def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx
 
 
 def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ctx: PlanContext) -> None:
+    """Raises NameTaken if a step's job name is reserved by a job outside the workflow `replaced`."""
     for number, node in enumerate(wanted.nodes):
         current = find_job_by_name(ctx.view, wanted.namespace, node.job.name) if node.job.name else None
         if current is not None and reserves_name(current, ctx) and not (replaced and current.workflow == replaced):

@@ -29,6 +29,7 @@ class RecentPreviews:
         self._newest_first: deque[_Preview] = deque(maxlen=MAX_PREVIEWS)
 
     def note(self, fingerprint: bytes, page: bulk_pb2.PreviewBulkActionResponse, *, is_first: bool) -> None:
+        """Records a page of a preview. A later page adds its count to the preview that the first page recorded."""
         if is_first:
             due_jobs = page.due_jobs if page.HasField("due_jobs") else None
             self._newest_first.appendleft(_Preview(fingerprint, page.newest_id, due_jobs, page.count))

@@ -266,6 +266,7 @@ def _check_states(action: bulk_pb2.BulkAction) -> None:
 
 
 def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
+    """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
     for field, _ in getattr(action, _side(action)).ListFields():
         if field.name in _FILTERS_OF_LEVEL_3:
             levels.require(levels.LEVEL_3, level_of(view), field=f"action.{_side(action)}.{field.name}")
@@ -295,6 +296,7 @@ def _without(given: bulk_pb2.BulkAction, *fields: str) -> bulk_pb2.BulkAction:
 
 
 def _side(action: bulk_pb2.BulkAction) -> str:
+    """Returns the name of the filter field that this kind of action uses: "executions" or "jobs"."""
     return "executions" if action.kind in ON_EXECUTIONS else "jobs"
 
 

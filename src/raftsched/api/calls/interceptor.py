@@ -22,7 +22,6 @@ from raftsched.api.access.guard import Behaviour, Guard
 from raftsched.api.access.required_roles import UNCHECKED_PREFIX
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
-from raftsched.api.calls.not_found_retry import retry_not_found
 from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (
@@ -89,7 +88,7 @@ class CallInterceptor(Interceptor):
         if inspect.isasyncgenfunction(behaviour):
             behaviour = partial(_write_all, behaviour)
         if counted:
-            behaviour = partial(retry_not_found, behaviour)
+            behaviour = partial(_retry_not_found, behaviour)
         if checked:
             behaviour = partial(_check_and_call, behaviour)
         if self._access is not None and not method.startswith(UNCHECKED_PREFIX):
@@ -171,6 +170,22 @@ class _Admission:
 
     def __exit__(self, *exc_info: object) -> None:
         self._interceptor.leave_call()
+
+
+async def _retry_not_found(call: Callable[[Any, RpcContext], Awaitable[Any]], request: Any, context: RpcContext) -> Any:
+    """Runs a unary call, and retries a possibly stale read as a linearizable read if it fails with NOT_FOUND.
+
+    The resource may just have been created through another node. If this node cannot catch up, the retry fails like any
+    linearizable read, and the client tries another node. Writes and streams need no retry: they look resources up in
+    log order, or after a linearizable read.
+    """
+    try:
+        return await call(request, context)
+    except RaftschedError as error:
+        if error.code is not Code.NOT_FOUND or not hasattr(request, "read") or request.read.linearizable:
+            raise
+    request.read.linearizable = True
+    return await call(request, context)
 
 
 def _check_and_call(behaviour: Behaviour, request: Any, context: RpcContext) -> Awaitable[Any]:

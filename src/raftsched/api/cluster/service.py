@@ -216,8 +216,8 @@ def _disk_alarm(node_id: int, disk: DiskView | None) -> list[cluster_pb2.Alarm]:
     if disk is None:
         return []
     message = (
-        f"the disk of node {node_id} has {disk.budget >> 20:,} MiB available; new work is refused when most nodes"
-        f" have less than {disk.reserve >> 20:,} MiB: free up space on all nodes"
+        f"the disk of node {node_id} has {disk.available_bytes >> 20:,} MiB available; new work is refused when"
+        f" most nodes have less than {disk.reserve_bytes >> 20:,} MiB: free up space on all nodes"
     )
     return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DISK, message=message)]
 

@@ -108,6 +108,8 @@ class DeadLetterListing:
 
 
 class FailureListing:
+    """One page of ListFailureGroups, which counts failed executions by their failure group (similar errors)."""
+
     def __init__(self, request: execution_pb2.ListFailureGroupsRequest) -> None:
         check_execution_filter(request.filter)
         self._filter = request.filter

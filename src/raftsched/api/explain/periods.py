@@ -162,6 +162,7 @@ def _first_tick(plan: Plan, period: Period, after_ms: int) -> int | None:
 
 
 def _unfired_tick(job: JobRecord, plan: Plan, period: Period, items: Sequence[OccurrenceRecord]) -> int | None:
+    """Returns the first tick in the period that the job has not fired yet, or None."""
     next_ms = job.row.scheduled_for_ms
     is_recorded = any(item.scheduled_for_ms <= next_ms <= item.last_ms for item in items)
     return _first_tick(plan, period, next_ms if is_recorded else next_ms - 1)
@@ -179,6 +180,7 @@ def _unfired(ctx: ExplainContext, job: JobRecord, plan: Plan, tick_ms: int) -> l
 
 
 def _without_record(ctx: ExplainContext, job: JobRecord, plan: Plan | None, period: Period) -> list[Explanation]:
+    """Explains why the job has no recorded occurrence in the period."""
     name, since_ms, created_ms = ctx.job(job.id), scheduled_since_ms(ctx, job), job.row.created_ms
     absent = f"{name} has no run on record for {period.words}"
     if plan and _first_tick(plan, period, since_ms):

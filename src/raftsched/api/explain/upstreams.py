@@ -231,6 +231,7 @@ def _rule(job: JobRecord) -> str:
 
 
 def _outcomes(ctx: ExplainContext, job: JobRecord, instance_ms: int) -> dict[int, Outcome]:
+    """Returns the outcome of each upstream for one instance. An upstream that has not finished has Ended.NONE."""
     assert job.wait is not None
     view, gone, outcomes = ctx.view, id_columns.unpack_ids(job.wait.gone), {}
     for upstream in id_columns.unpack_ids(job.wait.upstreams):

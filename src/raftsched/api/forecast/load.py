@@ -81,6 +81,8 @@ def count_load(view: View, now_ms: int, minutes: int) -> Load:
 
 
 class _Count:
+    """Accumulates the forecast: first the rows of each shard that is read, then the later ticks of recurring jobs."""
+
     def __init__(self, view: View, now_ms: int, minutes: int) -> None:
         self._view = view
         self._now_ms = now_ms
@@ -136,6 +138,7 @@ class _Count:
         return sampled == total
 
     def _series(self, place: int) -> _Series:
+        """Returns the _Series of the recurring job at position `place` among all recurring jobs that were read."""
         view, at = self._view, bisect_right(self._places, place) - 1
         job = keys.unpack_id(self._recurring[at][keys.DUE_JOB]) + place - self._places[at]
         job_row = view.get(view.tables.jobs, keys.pack_id(job))

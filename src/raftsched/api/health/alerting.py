@@ -40,6 +40,10 @@ _ALERT_OF_ALARM: dict[int, int] = {
 
 
 def open_alarms(view: View) -> list[Alert]:
+    """Returns the open cluster alarms.
+
+    They are stored before the alerts of rules, so the scan stops at the first of those.
+    """
     found = (Alert.FromString(value) for _, value in alert_rows.scan(view, alert_rows.OPEN))
     return [add_words(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
 

@@ -79,6 +79,7 @@ class CreateBatcher:
         return await waiting.outcome
 
     def _send(self) -> None:
+        """Submits the waiting creates, with one command for each group that may share a command."""
         if self._timer is not None:
             self._timer.cancel()
         waiting, self._waiting, self._timer = self._waiting, [], None

@@ -7,23 +7,24 @@ import asyncio
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
-from raftsched.api.calls.validate import check_payload, check_request_id, check_text
+from raftsched.api.calls.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import future_or_now_ms
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.names import resolve_job
-from raftsched.api.jobs.trigger_types import content_type_of
 from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import content_types, levels, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
+from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
 
 # An update is a read-modify-write. If the caller gave no etag, it is attempted up to this many times when the job
@@ -122,7 +123,7 @@ class JobLifecycle:
         trigger = command_pb2.TriggerJob(
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,
-            content_type=await content_type_of(self._gate, request, context),
+            content_type=await _trigger_content_type(self._gate, request, context),
             is_type_stated=bool(request.content_type),
             ignore_overlap=request.ignore_overlap,
             refuse_overlap=request.refuse_overlap,
@@ -166,3 +167,29 @@ def require_job(record: JobRecord | None, **key: str) -> JobRecord:
 def single_job_field(field: str) -> str:
     """Rewrites "jobs[0]" to "job" in an error's field path. The state machine sees a single job as a batch of one."""
     return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field
+
+
+async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobRequest, context: RpcContext) -> str:
+    """Returns the content type for a trigger's payload, or "" to use the job's content type.
+
+    A stated `content_type` always wins. An SDK may instead send the `derived_content_type` of the value that it
+    encoded, which is used only if the job's own type does not suit the payload. The request's job name must already be
+    resolved to an id. Raises InvalidField and NodeTooOld.
+    """
+    if request.content_type:
+        if not request.HasField("payload"):
+            raise InvalidField("describes the trigger's payload; give a payload too", field="content_type")
+        check_content_type(request.content_type)
+        await require_level(levels.LEVEL_3, gate, context, "content_type")
+        return request.content_type
+    if not (request.derived_content_type and request.HasField("payload")):
+        return ""
+    check_content_type(request.derived_content_type, "derived_content_type")
+
+    def read_view(view: View) -> str:
+        job = get_job(view, request.id)
+        if job is None or gate.core.machine.level < levels.LEVEL_3:
+            return ""
+        return content_types.suiting(job.profile.content_type, request.derived_content_type, request.payload)
+
+    return await gate.read(read_view, job_pb2.ReadOptions(linearizable=True), context)

@@ -57,6 +57,8 @@ def packed_command(
 
 
 class _PackedBuilder(CommandBuilder):
+    """A CommandBuilder that adds a whole batch at once, into the command's `packed` columns."""
+
     def __init__(self, now_ms: int, find: FindCalendar) -> None:
         super().__init__(now_ms, find)
         self._by_schedule: dict[_Asked, Times] = {}

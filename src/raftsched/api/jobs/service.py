@@ -296,6 +296,10 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         return None
 
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
+        """Cancels a job, and returns it afterwards. Raises JobRunning if a handler may have started.
+
+        For each leased execution, this asks the worker to drop it, and then submits the command again.
+        """
         job_id = command.cancel_job.job
         leases: Counter[int] = Counter()
         while True:

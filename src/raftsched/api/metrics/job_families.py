@@ -32,6 +32,7 @@ _OVERDUE_AFTER_MS = 60_000
 
 
 def events(metrics: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
+    """Yields the counters and histograms of occurrences, attempts and leases."""
     by_outcome, occurrences = ["namespace", "outcome", "reason"], metrics.occurrences.read(now_ms)
     counted = read(metrics.occurrences, now_ms)
     yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, counted)
@@ -84,6 +85,7 @@ def limits(live: Limits) -> Iterator[Metric]:
 
 
 def stored(view: View, now_ms: int) -> Iterator[Metric]:
+    """Yields the gauges that are read from the store: backlog age, totals, dead letters and paused jobs."""
     counts, due_ms = cluster.counts(view), cluster.oldest_due_ms(view)
     behind_ms = 0 if due_ms is None else max(0, now_ms - due_ms)
     yield gauge("fire_behind_seconds", "The age of the oldest due job that has not fired.", behind_ms / 1000)
@@ -97,6 +99,7 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
 
 
 def watched(view: View, now_ms: int) -> Iterator[Metric]:
+    """Yields the last success and the next run of up to MAX_JOBS individual jobs."""
     jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MAX_JOBS)
     for name, text, times_ms in (
         ("last_success", "The time of the job's last success.", [job.last_success_ms for job in jobs]),

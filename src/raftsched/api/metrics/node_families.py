@@ -41,6 +41,7 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
 
 
 def setup(vitals: Vitals) -> Iterator[Metric]:
+    """Yields the clock offset, the expiry times of certificates, and the build information."""
     view, offset_ms = vitals.view, vitals.clock_offset_ms
     yield gauge(
         "clock_offset_seconds", "How far this node's clock is ahead of the others.", offset_ms and offset_ms / 1000

@@ -63,6 +63,7 @@ class SearchPage(Generic[Item, Position]):
             await asyncio.sleep(0)
 
     def _slice(self, view: View, start: Position) -> Position | None:
+        """Scans from `start` until the slice's budget is used up. Returns the next position, or None at the end."""
         end_cost, end_s = self._cost + SLICE_COST, self._clock() + SLICE_S
         is_over = False
         for position, cost, found in self._scan(view, start):
