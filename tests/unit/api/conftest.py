@@ -1,4 +1,4 @@
-"""A node of its own for each test that asks for one."""
+"""Fixtures that give each test its own in-process node."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

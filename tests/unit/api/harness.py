@@ -1,4 +1,4 @@
-"""The real client against an in-process node whose clock and workers the test moves by hand."""
+"""A test harness: the real client against an in-process node whose clock and workers the test controls."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -11,7 +11,7 @@ from tests.unit.api.support import LocalCore
 
 @dataclass
 class Harness:
-    """The clock begins on Friday, 15 January 2027, at 08:00 UTC."""
+    """A client and its node. The clock starts on Friday, 15 January 2027, at 08:00 UTC."""
 
     client: Client
     core: LocalCore

@@ -1,4 +1,4 @@
-"""Jobs as requests hold them, and the command they become."""
+"""Builders for requested jobs, and for the command that they are converted to."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ SOON = Timestamp(seconds=NOW_MS // 1000 + 60)
 
 
 def job(**fields: Any) -> job_pb2.Job:
-    """A valid one-off unless told otherwise."""
+    """Returns a valid one-off, with the given fields overridden."""
     if not {"run_at", "cron", "interval", "dependencies"} & set(fields):
         fields["run_at"] = SOON
     return job_pb2.Job(**{"handler": "reports.nightly", **fields})

@@ -1,4 +1,4 @@
-"""The request of every unary method of the public API."""
+"""Lists the request type of every unary method of the public API."""
 
 from importlib import import_module
 from pkgutil import iter_modules

@@ -1,6 +1,6 @@
-"""One node in this process: the real services on a real port, over the real state machine and store.
+"""An in-process node for tests: the real services on a real port, over the real state machine and store.
 
-Only Raft is left out: a command is applied where it is submitted. Time stands still unless a test moves it.
+Only Raft is missing: a command is applied as soon as it is submitted. The clock advances only when a test moves it.
 """
 
 import asyncio
@@ -36,7 +36,10 @@ R = TypeVar("R")
 
 
 class LocalCore:
-    """See raftsched.api.ports.Core. Tests turn its attributes to make the node or its worker behave."""
+    """A fake raftsched.api.ports.Core.
+
+    Tests set its attributes to simulate the behaviour of the node or of a worker.
+    """
 
     def __init__(self, path: Path, map_size: int | None = 1 << 30, level: int = levels.HIGHEST) -> None:
         self.store = Store(path / "state", map_size=map_size)
@@ -49,17 +52,19 @@ class LocalCore:
         self.verification: VerificationView | None = None
         self.has_quorum = True
         self.takes_work = True
-        # Without a quorum: for long, and with all that was committed once.
+        # Whether the node has been without a quorum for a long time, and has applied everything that it knows to be
+        # committed.
         self.is_cut_off = True
-        # What the worker says when it is asked to drop an execution, and what it was asked.
+        # The worker's response when it is asked to drop an execution, and (below) the requests that it has received.
         self.worker_response: bool | None = None
         self.asked: list[tuple[int, int, int]] = []
         self.submitted = 0
-        # The cluster, as the leader would have it; what it refuses to change it with; who was asked to lead.
+        # The leader's view of the members, the error with which it refuses changes, and the requested leadership
+        # transfers.
         self.members = {1: "127.0.0.1:7001"}
         self.refusal: RaftschedError | None = None
         self.transfers: list[int | None] = []
-        # Reads that wait for an index which is not applied yet.
+        # The reads that are waiting for an index that has not been applied yet.
         self.waiting = 0
         self._requests = 0
         self._changed = asyncio.Condition()
@@ -86,14 +91,14 @@ class LocalCore:
         self, commands: Sequence[command_pb2.Command], timeout_s: float, on_applied: Callable[[View, Result], R]
     ) -> Sequence[tuple[Result, R | None]]:
         assert timeout_s >= 0
-        answers: list[tuple[Result, R | None]] = []
+        responses: list[tuple[Result, R | None]] = []
         for command in commands:
             result = self.apply(command) if self.has_quorum else Rejected(NoQuorum())
             refused = isinstance(result, Rejected)
-            answers.append((result, None if refused else on_applied(self.machine.view(), result)))
+            responses.append((result, None if refused else on_applied(self.machine.view(), result)))
         self.submitted += len(commands)
         await self._notify_waiters()
-        return answers
+        return responses
 
     def refusal_of_work(self) -> RaftschedError | None:
         return None if self.takes_work else DisksNearlyFull()
@@ -164,12 +169,12 @@ class LocalCore:
         return self.worker_response
 
     async def until_waiting(self, reads: int) -> None:
-        """Returns once so many reads have begun to wait for their index."""
+        """Waits until the given number of reads are blocked on their index."""
         async with asyncio.timeout(DEADLINE_S), self._changed:
             await self._changed.wait_for(lambda: self.waiting >= reads)
 
     async def apply_nothing(self) -> None:
-        """The next entry comes, with nothing in it."""
+        """Applies an empty log entry."""
         self.machine.apply_entry(self.machine.applied_index + 1, 1, b"")
         await self._notify_waiters()
 
@@ -177,10 +182,10 @@ class LocalCore:
         async with self._changed:
             self._changed.notify_all()
 
-    # --- what other parts of a node do, one step at a time ---------------------------------------------------------
+    # --- single steps of the node's background loops and workers
 
     def apply(self, command: command_pb2.Command) -> Result:
-        """Applies one command in an entry of its own; nothing is committed."""
+        """Applies one command in its own log entry, without committing the store."""
         self._requests += 1
         command.origin, command.request = 1, self._requests
         entry = command_pb2.Entry(now_ms=self.now_ms, commands=[command.SerializeToString()])
@@ -198,7 +203,7 @@ class LocalCore:
         return result
 
     def fire(self, limit: int = 10_000) -> None:
-        """Moves what is due by now to ready."""
+        """Fires everything that is due."""
         fire = command_pb2.Fire(shards=range(keys.SHARDS), limit=limit)
         self.apply(command_pb2.Command(fire=fire))
 
@@ -241,7 +246,7 @@ class LocalCore:
 
 
 class Api:
-    """A node with a channel to it."""
+    """A running node and a gRPC channel to it."""
 
     def __init__(self, core: LocalCore, server: ApiServer, channel: grpc.aio.Channel) -> None:
         self.core = core
@@ -259,7 +264,7 @@ class Api:
 async def running_api(
     path: Path, *, services: tuple[Service, ...] = (), level: int = levels.HIGHEST, **settings: Any
 ) -> AsyncIterator[Api]:
-    """Serves until the block ends."""
+    """Runs a node for the duration of the block."""
     core = LocalCore(path, level=level)
     try:
         async with another_node(core, services=services, **settings) as api:
@@ -270,7 +275,7 @@ async def running_api(
 
 @asynccontextmanager
 async def another_node(core: LocalCore, *, services: tuple[Service, ...] = (), **settings: Any) -> AsyncIterator[Api]:
-    """One that has what is committed of the same state, and has answered nobody yet."""
+    """Runs a second API server on the same committed state. It has not responded to any write yet."""
     server = ApiServer(core, listen="127.0.0.1:0", services=services, wall_ms=lambda: core.now_ms, **settings)
     try:
         port = await server.start()
@@ -286,7 +291,7 @@ async def another_node(core: LocalCore, *, services: tuple[Service, ...] = (), *
 
 @contextmanager
 def searching() -> Iterator[Collection[int]]:
-    """The threads that search for ticks meanwhile."""
+    """Records which threads compute ticks during the block."""
     threads: set[int] = set()
     begin = TickSearch.__init__
 
@@ -300,7 +305,7 @@ def searching() -> Iterator[Collection[int]]:
 
 
 class Refused:
-    """What a refused call said: status code, ErrorInfo and the field of BadRequest, "" for none."""
+    """The details of a failed call: status code, ErrorInfo, and the field in BadRequest ("" if there is none)."""
 
     code: grpc.StatusCode
     reason: str
@@ -311,17 +316,17 @@ class Refused:
 
 @asynccontextmanager
 async def refused() -> AsyncIterator[Refused]:
-    """The call inside must fail; the value is filled in by then."""
-    told = Refused()
+    """Asserts that the call in the block fails. The yielded object has the error's details after the block."""
+    reported = Refused()
     with pytest.raises(grpc.aio.AioRpcError) as caught:
-        yield told
+        yield reported
     status = rpc_status.from_call(caught.value)
     assert status is not None, f"no details with {caught.value}"
     info, bad_request = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
     assert status.details[0].Unpack(info)
-    told.code, told.reason, told.message = caught.value.code(), info.reason, status.message
-    told.metadata = dict(info.metadata)
-    told.field = ""
+    reported.code, reported.reason, reported.message = caught.value.code(), info.reason, status.message
+    reported.metadata = dict(info.metadata)
+    reported.field = ""
     if len(status.details) > 1:
         assert status.details[1].Unpack(bad_request)
-        told.field = bad_request.field_violations[0].field
+        reported.field = bad_request.field_violations[0].field

@@ -1,4 +1,4 @@
-"""How recent a read is, how long it waits for that, and what it says when it waits in vain."""
+"""How fresh a read is, how long it waits for that freshness, and which error it gets on a timeout."""
 
 import asyncio
 from datetime import timedelta
@@ -37,11 +37,11 @@ async def test_a_node_reads_its_own_writes_even_before_the_store_commits(api: Ap
 async def test_a_caller_that_is_refused_a_name_finds_the_owning_job_at_any_node(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Clients take turns among the nodes, here from the first one on.
+    # The client uses the nodes round-robin, here starting with the first.
     monkeypatch.setattr("random.randrange", lambda _nodes: 0)
     job = job_pb2.Job(handler="h", name="nightly", run_at=Timestamp(seconds=START_MS // 1000))
     async with another_node(api.core) as behind, Client([api.address, behind.address]) as client:
-        # After its first read a node waits for nothing that it was not asked to wait for.
+        # After its first read, a node waits only for the index that a request asks for.
         await listed(behind)
         first = await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
         with pytest.raises(NameTaken):
@@ -66,9 +66,9 @@ async def test_a_linearizable_read_sees_all_that_was_applied(api: Api) -> None:
 async def test_without_a_quorum_a_linearizable_read_fails_and_a_plain_read_succeeds(api: Api) -> None:
     await create(api)
     api.core.has_quorum = False
-    async with refused() as told:
+    async with refused() as error:
         await listed(api, LINEARIZABLE)
-    assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
+    assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
     assert len((await listed(api)).jobs) == 1
 
 
@@ -79,9 +79,9 @@ async def test_a_wiped_node_does_not_serve_its_empty_state(api: Api, monkeypatch
     monkeypatch.setattr(core_gate, "MAX_CATCH_UP_WAIT_S", 0.1)
     monkeypatch.setattr(api.core, "read_barrier", of_the_leader)
     async with another_node(api.core) as emptied:
-        async with refused() as told:
+        async with refused() as error:
             await listed(emptied)
-        assert (told.code, told.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
+        assert (error.code, error.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
         for _ in range(2):
             await api.core.apply_nothing()
         assert (await listed(emptied)).index == 2
@@ -91,9 +91,9 @@ async def test_a_restarted_node_catches_up_before_it_serves_reads(api: Api) -> N
     await create(api)
     api.core.has_quorum = api.core.is_cut_off = False
     async with another_node(api.core) as emptied:
-        async with refused() as told:
+        async with refused() as error:
             await listed(emptied)
-        assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
+        assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
         api.core.is_cut_off = True
         assert len((await listed(emptied)).jobs) == 1
 
@@ -116,9 +116,9 @@ async def test_a_catch_up_continues_after_its_caller_times_out(api: Api, monkeyp
 
     monkeypatch.setattr(api.core, "read_barrier", slow)
     async with another_node(api.core) as started:
-        async with refused() as told:
+        async with refused() as error:
             await started.jobs.ListJobs(job_pb2.ListJobsRequest(), timeout=0.2)
-        assert told.code is grpc.StatusCode.DEADLINE_EXCEEDED
+        assert error.code is grpc.StatusCode.DEADLINE_EXCEEDED
         may_respond.set()
         await listed(started)
     assert asked == 1
@@ -128,12 +128,12 @@ async def test_a_removed_node_serves_only_its_status(api: Api) -> None:
     await create(api)
     await listed(api)
     api.core.health = cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
-    async with refused() as told:
+    async with refused() as error:
         await listed(api)
-    assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NOT_A_MEMBER")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NOT_A_MEMBER")
+    async with refused() as error:
         await api.cluster.GetStatus(cluster_pb2.GetStatusRequest(read=LINEARIZABLE))
-    assert told.reason == "NOT_A_MEMBER"
+    assert error.reason == "NOT_A_MEMBER"
     status = await api.cluster.GetStatus(cluster_pb2.GetStatusRequest(read=job_pb2.ReadOptions()))
     assert status.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
 
@@ -151,7 +151,7 @@ async def test_a_read_waits_for_its_index(api: Api) -> None:
 async def test_a_read_that_times_out_reports_it_within_its_deadline(
     api: Api, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # A busy machine must not let gRPC's own answer come first.
+    # Even on a busy machine, our error must arrive before gRPC's DEADLINE_EXCEEDED.
     monkeypatch.setattr(core_gate, "MAX_WAIT_S", 0.2)
     calls = {
         "jobs": (api.jobs.ListJobs, job_pb2.ListJobsRequest(read=FAR)),
@@ -166,34 +166,34 @@ async def test_a_read_that_times_out_reports_it_within_its_deadline(
         "status": (api.cluster.GetStatus, cluster_pb2.GetStatusRequest(read=FAR)),
     }
     call, request = calls[service]
-    async with refused() as told:
+    async with refused() as error:
         await call(request, timeout=5.2)
-    assert (told.code, told.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
-    assert told.metadata["min_index"] == str(2**64 - 1)
-    assert "another node" in told.message
+    assert (error.code, error.reason) == (grpc.StatusCode.DEADLINE_EXCEEDED, "READ_TIMEOUT")
+    assert error.metadata["min_index"] == str(2**64 - 1)
+    assert "another node" in error.message
 
 
 async def test_without_a_quorum_nothing_is_changed(api: Api) -> None:
     api.core.has_quorum = False
-    async with refused() as told:
+    async with refused() as error:
         await create(api)
-    assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
+    assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
     assert api.core.machine.applied_index == 0
 
 
 async def diverged(api: Api) -> Refused:
     api.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
-    async with refused() as told:
+    async with refused() as error:
         await listed(api)
-    return told
+    return error
 
 
 async def test_a_diverged_node_serves_only_its_status(api: Api) -> None:
     await create(api)
-    told = await diverged(api)
-    assert (told.code, told.reason) == (grpc.StatusCode.UNAVAILABLE, "NODE_DIVERGED")
-    async with refused() as told:
+    error = await diverged(api)
+    assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NODE_DIVERGED")
+    async with refused() as error:
         await create(api)
-    assert told.reason == "NODE_DIVERGED"
+    assert error.reason == "NODE_DIVERGED"
     status = await api.cluster.GetStatus(cluster_pb2.GetStatusRequest())
     assert status.health == cluster_pb2.NODE_HEALTH_DIVERGED

@@ -1,4 +1,4 @@
-"""A node waits for the name on which it listens."""
+"""A node waits at startup until the host name that it listens on resolves."""
 
 import socket
 from pathlib import Path

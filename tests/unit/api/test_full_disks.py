@@ -1,4 +1,4 @@
-"""While the disks are nearly full, what adds work is refused, and all else is answered as ever."""
+"""While the disks are nearly full, calls that add work are refused, and all other calls succeed."""
 
 from collections.abc import Awaitable, Callable
 
@@ -48,10 +48,10 @@ async def test_each_call_that_adds_work_is_refused_unless_it_was_accepted_before
     api.core.takes_work = False
     index_before = api.core.machine.applied_index
     for call in calls:
-        async with refused() as told:
+        async with refused() as error:
             await call("new")
-        assert (told.code, told.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "DISKS_NEARLY_FULL")
-    # Nothing of it has come into the log.
+        assert (error.code, error.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "DISKS_NEARLY_FULL")
+    # None of the refused calls has reached the log.
     assert api.core.machine.applied_index == index_before
     for call in calls:
         await call("before")
@@ -89,9 +89,9 @@ async def test_of_many_creates_in_one_message_only_the_new_ones_are_refused(api:
 
 async def test_without_a_quorum_the_error_does_not_blame_the_disks(api: Api) -> None:
     api.core.takes_work = api.core.has_quorum = False
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=ONCE))
-    assert told.reason == "NO_QUORUM"
+    assert error.reason == "NO_QUORUM"
 
 
 async def test_the_status_says_that_new_work_is_refused(api: Api) -> None:

@@ -1,4 +1,4 @@
-"""Health, reflection, ports and draining, seen from the other end of a real channel."""
+"""Health, reflection, ports and draining, as a client sees them over a real channel."""
 
 import asyncio
 import shutil
@@ -101,7 +101,8 @@ async def _until_refusing(api: Api) -> None:
     async with asyncio.timeout(DEADLINE_S):
         while (code := await api.cluster.GetStatus(cluster_pb2.GetStatusRequest()).code()) is grpc.StatusCode.OK:
             pass
-    # CANCELLED: it arrived just before the server stopped taking calls. Clients take both as "try another node".
+    # CANCELLED means that the call arrived just before the server stopped accepting calls. Clients treat both codes as
+    # "try another node".
     assert code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 
 
@@ -181,7 +182,7 @@ async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path
 
 
 def make_certificate(directory: Path) -> tuple[bytes, bytes]:
-    """A key and a certificate for localhost that is its own authority."""
+    """Creates a key and a self-signed certificate for localhost."""
     key, certificate = directory / "key.pem", directory / "certificate.pem"
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     command += ["-keyout", str(key), "-out", str(certificate), "-days", "2"]

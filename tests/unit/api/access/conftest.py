@@ -1,4 +1,4 @@
-"""A node that enforces roles, for each test that asks for one."""
+"""Provides the `teams` fixture: a node that enforces roles."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A node that enforces roles, with the same kinds of things in the namespaces "shop" and "bank"."""
+"""Sets up a node that enforces roles, with the same kinds of resources in the namespaces "shop" and "bank"."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -20,12 +20,12 @@ class Teams:
     admin: Client
     admin_token: str
     stack: AsyncExitStack
-    # The ids of each namespace's things, by their kind.
+    # The ids of each namespace's resources, by kind.
     ids: dict[str, dict[str, int]]
     tokens: list[str] = field(default_factory=list)
 
     async def token(self, role: Role, namespace: str = "shop", **settings: Any) -> str:
-        """The tokens are named t1, t2 and so on."""
+        """Creates a token, and returns its secret. The tokens are named t1, t2 and so on."""
         created = await self.admin.create_token(f"t{len(self.tokens) + 1}", role, namespace=namespace, **settings)
         self.tokens.append(created.token)
         return created.token
@@ -53,7 +53,7 @@ async def two_teams(path: Path) -> AsyncIterator[Teams]:
 
 
 async def _fill(api: Api, namespace: str) -> dict[str, int]:
-    """Every name and text holds the namespace, so that a leak shows."""
+    """Creates a namespace's resources. Every name and text contains the namespace, so that a leak is easy to detect."""
     core, handler = api.core, f"{namespace}.handler"
     rule = alert_pb2.AlertRule(namespace=namespace, name=f"{namespace}-rule", kind=alert_pb2.ALERT_KIND_DEAD_LETTER)
     await alert_pb2_grpc.AlertServiceStub(api.channel).PutAlertRule(alert_pb2.PutAlertRuleRequest(rule=rule))

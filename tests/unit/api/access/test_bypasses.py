@@ -1,4 +1,4 @@
-"""Ways around a grant that lead through another feature: defaults, followers, names, filters and request ids."""
+"""A grant cannot be bypassed through defaults, downstream jobs, names, filters or request ids."""
 
 from datetime import timedelta
 from typing import Any
@@ -26,18 +26,18 @@ async def bulk(teams: Teams, token: str, request_id: str | None = None, **action
 async def test_an_update_without_a_job_does_not_reach_the_default_queue(teams: Teams) -> None:
     await (await teams.client(Role.EDITOR, queues=["mail"])).create("h", name="own", queue="mail", cron=NIGHTLY)
     request = job_pb2.UpdateJobRequest(job_name={"name": "own"}, update_mask={"paths": ["queue"]})
-    async with refused() as told:
+    async with refused() as error:
         await teams.api.jobs.UpdateJob(request, metadata=bearer(teams.tokens[0]))
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
 
 
 async def test_an_editor_of_all_namespaces_cannot_prune_a_limit(teams: Teams) -> None:
     stub, token = apply_pb2_grpc.ApplyServiceStub(teams.api.channel), await teams.token(Role.EDITOR, "", queues=["*"])
     limit = {"scope": "LIMIT_SCOPE_QUEUE", "name": "default", "concurrency": 1}
     await stub.Apply(apply_pb2.ApplyRequest(application="app", limits=[limit]), metadata=bearer(teams.admin_token))
-    async with refused() as told:
+    async with refused() as error:
         await stub.Apply(apply_pb2.ApplyRequest(application="app", prune=True), metadata=bearer(token))
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
 
 
 async def test_an_upstream_cannot_start_a_downstream_on_a_forbidden_queue(teams: Teams) -> None:
@@ -61,9 +61,9 @@ async def test_an_upstream_cannot_start_a_downstream_on_a_forbidden_queue(teams:
     ):
         with pytest.raises(PermissionDenied, match="queue shell"):
             await attempt()
-    async with refused() as told:
+    async with refused() as error:
         await bulk(teams, teams.tokens[0], kind=RESUME, all=True)
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
     assert not any(one.changed for one in await editor.apply([spec, flow]))
 
 
@@ -93,9 +93,9 @@ async def test_a_bulk_replay_is_refused_for_a_job_that_moved_to_a_forbidden_queu
     await editor.trigger(job.id, payload="date")
     core.fail(core.lease(core.open_session()))
     await teams.admin.update(job.id, queue="shell")
-    async with refused() as told:
+    async with refused() as error:
         await bulk(teams, teams.tokens[0], kind=REPLAY, all=True)
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
     await bulk(teams, teams.tokens[0], kind=REPLAY, executions={"handler": "shop.handler"})
     await teams.admin.set_access_mode(AccessMode.OBSERVE)
     await bulk(teams, teams.tokens[0], kind=REPLAY, all=True)
@@ -103,9 +103,9 @@ async def test_a_bulk_replay_is_refused_for_a_job_that_moved_to_a_forbidden_queu
 
 
 async def test_the_wrong_kind_of_filter_is_rejected_and_does_not_match_everything(teams: Teams) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await bulk(teams, await teams.token(Role.EDITOR), kind=RESUME, executions={"handler": "h"}, all=True)
-    assert told.field == "action.executions"
+    assert error.field == "action.executions"
 
 
 async def test_two_teams_may_give_their_bulk_actions_the_same_request_id(teams: Teams) -> None:
@@ -132,7 +132,8 @@ async def test_a_namespace_admin_cannot_grant_more_streams_than_it_has(teams: Te
 
 def test_a_token_with_a_persons_name_does_not_use_up_that_persons_limits() -> None:
     quotas, grant = Quotas(), access_pb2.Grant(calls_per_s=1)
-    token, person = (audit_pb2.Caller(name="ann", proof=f"CALLER_PROOF_{proof}") for proof in ("TOKEN", "PROXY"))
+    token = audit_pb2.Caller(name="ann", proof="CALLER_PROOF_TOKEN")  # released name
+    person = audit_pb2.Caller(name="ann", proof="CALLER_PROOF_PROXY")  # released name
     with quotas.stream(token, 1), quotas.stream(person, 1):
         quotas.count_call(token, grant, 0)
         quotas.count_call(person, grant, 0)

@@ -30,7 +30,7 @@ METHODS = {
     for method in service.methods
 }
 RANKS = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMIN)
-# The manual's rules, by the names of the calls. The first match counts.
+# The minimum role for each call as the manual states it, by a pattern on the call's name. The first match applies.
 LEAST_ROLES = (
     (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
@@ -46,7 +46,7 @@ OF_CLUSTER = (
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
 )
 DENIED = "PERMISSION_DENIED"
-# A reason or "OK", and the whole answer.
+# The error reason or "OK", and the whole response.
 Outcome = tuple[str, str]
 
 
@@ -59,7 +59,10 @@ def is_allowed(role: Role, name: str, *, in_namespace: bool) -> bool:
 
 
 def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
-    """A request about the things of a namespace. Without any, it is left as wide as it can be."""
+    """Builds a request about a namespace's resources.
+
+    Without a namespace, the request is as unrestricted as possible.
+    """
     request = message_factory.GetMessageClass(method.input_type)()
     name, fields = method.name, method.input_type.fields_by_name
     job = {"namespace": namespace, "handler": "h", "name": "new", "cron": {"expression": "0 4 * * *"}}
@@ -127,14 +130,14 @@ async def over_http(http: Http, route: Route, request: Any, token: str, ids: dic
 
 
 def _given(value: Any) -> Any:
-    """A document without the defaults that answers spell out."""
+    """Returns a JSON document without the default values that responses include."""
     if isinstance(value, dict):
         return {key: _given(one) for key, one in value.items() if one and one not in ("0", "UNSPECIFIED")}
     return [*map(_given, value)] if isinstance(value, list) else value
 
 
 async def check_matrix(teams: Teams, method: Any, send: Callable[[str, str], Awaitable[Outcome]]) -> None:
-    """`send` takes a namespace and a token."""
+    """Checks every combination of role and call. `send` takes a namespace and a token."""
     name = method.name
     of_admin, _ = await send("shop", teams.admin_token)
     assert of_admin not in (DENIED, "INTERNAL"), name
@@ -156,7 +159,10 @@ async def check_matrix(teams: Teams, method: Any, send: Callable[[str, str], Awa
 
 @pytest.fixture
 async def frozen(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> Teams:
-    """Has two tokens for each role. A change that passes all checks gets no further, so each call meets one state."""
+    """Provides two tokens for each role.
+
+    Authorized writes are stopped before they apply, so every call sees the same state.
+    """
     for role in list(Role)[1:]:
         await teams.token(role, "", queues=["*"])
         await teams.token(role, "shop")
@@ -183,7 +189,7 @@ def test_the_scope_check_knows_every_id_field_and_can_restrict_every_namespaced_
         for path, method in METHODS.items()
         if not any(layout_of(method.input_type)) and not required_roles.rule_of(path).cluster
     }
-    # These have their answers confined.
+    # For these calls, the guard filters the response instead of the request.
     assert unconfined == {"GetStatus", "ListBulkActions", "WhoAmI"}
 
 

@@ -1,4 +1,4 @@
-"""Modes, revocation, streams, limits, people, a node's own tokens, and the secrecy of tokens."""
+"""Tests the guard: access modes, revocation, streams, rate limits, proxy users, node tokens and token secrecy."""
 
 import asyncio
 import logging
@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from raftsched.client import (
     AccessMode,
-    CallerProof,
+    CallerProof,  # released name
     Client,
     GrantKind,
     InvalidField,
@@ -36,7 +36,7 @@ FILE_TOKEN = "f" * 32
 
 
 async def watching(api: Api, token: str) -> Any:
-    """An event stream that has begun."""
+    """Opens an event stream, and waits until it has started."""
     request = event_pb2.WatchEventsRequest()
     stream = event_pb2_grpc.EventServiceStub(api.channel).WatchEvents(
         request, metadata=bearer(token), timeout=DEADLINE_S
@@ -46,10 +46,10 @@ async def watching(api: Api, token: str) -> Any:
 
 
 async def end_of(stream: Any) -> str:
-    async with refused() as told:
+    async with refused() as error:
         while await stream.read():
             pass
-    return told.reason
+    return error.reason
 
 
 async def test_an_open_cluster_identifies_a_token_but_refuses_no_call(api: Api, sdk: Client) -> None:
@@ -118,17 +118,17 @@ async def test_a_node_with_possibly_stale_grants_refuses_writes(api: Api, monkey
         raise errors.NoQuorum
 
     monkeypatch.setattr(api.core, "read_barrier", no_barrier)
-    async with another_node(api.core) as fresh, refused() as told:
+    async with another_node(api.core) as fresh, refused() as error:
         await fresh.jobs.CreateJob(job_pb2.CreateJobRequest(job={"handler": "h", "run_at": {}}), timeout=DEADLINE_S)
-    assert (told.reason, api.core.submitted) == ("NO_QUORUM", 0)
+    assert (error.reason, api.core.submitted) == ("NO_QUORUM", 0)
 
 
 async def test_each_caller_has_its_own_limits(teams: Teams) -> None:
     token, other = await teams.token(Role.VIEWER, streams=1), await teams.token(Role.VIEWER, calls_per_s=1)
     stream = await watching(teams.api, token)
-    async with refused() as told:
+    async with refused() as error:
         await watching(teams.api, token)
-    assert (told.reason, told.metadata["limit"]) == ("OVERLOADED", "1")
+    assert (error.reason, error.metadata["limit"]) == ("OVERLOADED", "1")
     stream.cancel()
     calls = [teams.api.jobs.ListJobs(job_pb2.ListJobsRequest(), metadata=bearer(other)) for _ in range(20)]
     outcomes = await asyncio.gather(*calls, return_exceptions=True)
@@ -155,7 +155,7 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
 async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._PATIENCE_S", 0.0)
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
     auth = AuthSettings(admin_token=FILE_TOKEN, enforce=True)
     async with running_api(tmp_path, auth=auth, level=levels.LEVEL_2) as api:
         async with Client([api.address]) as stranger:
@@ -183,13 +183,13 @@ async def test_only_a_trusted_proxy_names_a_person(teams: Teams, proxy: str) -> 
     await teams.admin.grant_role(GrantKind.PERSON, "zoë@shop", Role.EDITOR, namespace="shop")
     auth = AuthSettings(user_header="X-User", trusted_proxies=(ip_network(proxy),))
     async with serving_http(teams.api, auth=auth) as http:
-        answer = await http.send("POST /api/jobs", NIGHTLY, x_user="zoë@shop", authorization="Bearer of-the-proxy")
+        response = await http.send("POST /api/jobs", NIGHTLY, x_user="zoë@shop", authorization="Bearer of-the-proxy")
         if proxy == "192.0.2.1":
-            assert answer.refusal == (401, "UNAUTHENTICATED")
+            assert response.refusal == (401, "UNAUTHENTICATED")
             return
         caller = (await anext(teams.admin.audit(action="job.create"))).caller
-        assert (answer.status, caller.name, caller.proof) == (201, "zoë@shop", CallerProof.PROXY)
-        # A token's name is no person's.
+        assert (response.status, caller.name, caller.proof) == (201, "zoë@shop", CallerProof.PROXY)  # released name
+        # A person cannot get a token's grant by having the token's name.
         assert (await http.send("GET /api/whoami", x_user="root")).refusal == (403, "PERMISSION_DENIED")
         async with http.session.get(
             f"{http.url}/api/jobs", headers=[("X-User", "zoë@shop"), ("X-User", "bob")]
@@ -210,7 +210,7 @@ async def test_a_token_is_shown_once_and_appears_nowhere_else(teams: Teams, capl
         with pytest.raises(PermissionDenied) as denied:
             await (await teams.using(token)).create("h")
         await teams.admin.revoke("rest")
-        # A late copy of the request does not bring the grant back.
+        # A delayed duplicate of the request does not restore the grant.
         shown.append(await http.ok(line, body, idempotency_key="k", **admin))
         shown.append((await http.send("GET /api/jobs", authorization=f"Bearer {token}")).json)
         assert shown[-1]["status"] == 401
@@ -233,6 +233,6 @@ async def test_arbitrary_header_bytes_neither_gain_a_role_nor_break_the_port(tea
             names = rng.sample([b"Authorization", b"X-User", b"Raftsched-Caller"], rng.randint(1, 3))
             headers = b"".join(b"%b: %b\r\n" % (name, b"".join(rng.choices(pieces, k=3))) for name in names)
             async with http.raw(b"GET /api/jobs HTTP/1.1\r\nHost: localhost\r\n%b\r\n" % headers) as (reader, _writer):
-                answer = await read_answer(reader)
-            statuses.add(answer.status)
+                response = await read_answer(reader)
+            statuses.add(response.status)
     assert {401, 403} <= statuses <= {400, 401, 403, 431}

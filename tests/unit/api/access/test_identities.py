@@ -1,4 +1,4 @@
-"""The code that reads tokens and headers before it knows the sender, under any input."""
+"""Property tests for the code that parses tokens and headers of unauthenticated callers."""
 
 from ipaddress import ip_network
 from types import SimpleNamespace
@@ -8,8 +8,8 @@ from urllib.parse import quote
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftsched.api.access.guard import MAX_REFUSALS, RefusalLog
 from raftsched.api.access.identities import Identity, bearer_token, identify
-from raftsched.api.access.refusals import MAX_ENTRIES, RefusalLog
 from raftsched.api.calls.callers import CALLER_KEY, NAME_MAX_BYTES, PERSON_PROPERTY
 from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model.grants import token_hash
@@ -80,6 +80,6 @@ def test_a_certificate_does_not_make_up_for_a_wrong_token() -> None:
 
 def test_unauthenticated_callers_cannot_grow_the_refusal_log_without_bound() -> None:
     log = RefusalLog()
-    for number in range(MAX_ENTRIES + 5):
+    for number in range(MAX_REFUSALS + 5):
         log.note(audit_pb2.Caller(name=str(number)), "GetJob", "no", 0)
-    assert [one.caller.name for one in log.newest_first()] == [str(n) for n in range(MAX_ENTRIES + 4, 4, -1)]
+    assert [one.caller.name for one in log.newest_first()] == [str(n) for n in range(MAX_REFUSALS + 4, 4, -1)]

@@ -1,4 +1,4 @@
-"""A token of one namespace can follow the advice of `why`, and sees every change to its jobs."""
+"""A token for one namespace can follow the advice of `why`, and sees every change to its jobs in the audit trail."""
 
 import asyncio
 
@@ -27,10 +27,10 @@ async def test_a_command_changes_a_job_by_its_id_alone(teams: Teams) -> None:
 async def test_why_gives_no_command_that_needs_all_namespaces(teams: Teams) -> None:
     ours = await teams.client(Role.ADMIN)
     job = await ours.create("h")
-    answers = [await client.explain(job.id) for client in (teams.admin, ours)]
-    commands = [[one.command for one in (answer, *answer.also)] for answer in answers]
+    explanations = [await client.explain(job.id) for client in (teams.admin, ours)]
+    commands = [[one.command for one in (explanation, *explanation.also)] for explanation in explanations]
     assert commands == [["raftsched queue list", "raftsched schedule load"], ["", ""]]
-    assert answers[0].remedy == answers[1].remedy
+    assert explanations[0].remedy == explanations[1].remedy
 
 
 async def test_the_audit_trail_shows_calls_that_span_several_namespaces(teams: Teams) -> None:

@@ -1,4 +1,4 @@
-"""The boundaries of a namespace and of a grant's queues, in the cases that a generated request does not reach."""
+"""Namespace and queue restrictions, in the cases that the generated requests of test_every_call.py do not cover."""
 
 from datetime import timedelta
 
@@ -27,11 +27,11 @@ async def test_another_namespaces_id_looks_like_one_that_does_not_exist(teams: T
     token, theirs = await teams.token(Role.EDITOR), teams.ids["bank"]["job"]
     async with serving_http(teams.api) as http:
         for line in ("GET /api/jobs/{}", "POST /api/jobs/{}:pause?namespace=shop", "GET /api/jobs/{}/executions"):
-            answers = [await http.send(line.format(job), authorization=f"Bearer {token}") for job in (theirs, 999)]
-            assert answers[0].refusal == (404, "JOB_NOT_FOUND")
-            assert answers[0].json["detail"] == answers[1].json["detail"].replace("999", str(theirs))
-        answer = await http.send(f"GET /api/jobs/{theirs}?namespace=bank", authorization=f"Bearer {token}")
-        assert answer.refusal == (403, "PERMISSION_DENIED")
+            responses = [await http.send(line.format(job), authorization=f"Bearer {token}") for job in (theirs, 999)]
+            assert responses[0].refusal == (404, "JOB_NOT_FOUND")
+            assert responses[0].json["detail"] == responses[1].json["detail"].replace("999", str(theirs))
+        response = await http.send(f"GET /api/jobs/{theirs}?namespace=bank", authorization=f"Bearer {token}")
+        assert response.refusal == (403, "PERMISSION_DENIED")
 
 
 async def test_a_request_without_a_namespace_gets_the_callers_namespace(teams: Teams) -> None:
@@ -54,11 +54,11 @@ async def test_another_namespace_is_refused_in_an_upstream_and_inside_a_batch(te
         await editor.create("h", depends_on=[teams.ids["shop"]["job"], teams.ids["bank"]["job"]])
     jobs = [job_pb2.Job(handler="h", delay={"seconds": 1}, payload=bytes(20)) for _ in range(1_000)]
     jobs[-1].namespace = "bank"
-    async with refused() as told:
+    async with refused() as error:
         await teams.api.jobs.BatchCreateJobs(
             job_pb2.BatchCreateJobsRequest(jobs=jobs), metadata=bearer(teams.tokens[0])
         )
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
 
 
 async def test_a_delete_may_be_repeated_and_its_record_stays_in_its_namespace(teams: Teams) -> None:
@@ -106,11 +106,11 @@ async def test_an_operator_can_neither_trigger_with_a_payload_nor_delete_in_bulk
         await operator.trigger(job, payload=b"")
     await operator.trigger(job)
     request = bulk_pb2.CreateBulkActionRequest(action={"kind": bulk_pb2.BULK_KIND_DELETE_JOBS, "all": True})
-    async with refused() as told:
+    async with refused() as error:
         await bulk_pb2_grpc.BulkServiceStub(teams.api.channel).CreateBulkAction(
             request, metadata=bearer(teams.tokens[0])
         )
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
 
 
 async def test_a_bulk_action_on_everything_is_restricted_to_the_namespace_and_queue(teams: Teams) -> None:
@@ -123,12 +123,12 @@ async def test_a_bulk_action_on_everything_is_restricted_to_the_namespace_and_qu
     wanted = (await create(kind=replay, all=True)).executions
     assert (wanted.namespace, wanted.queue) == ("shop", "default")
     assert (await create(kind=delete, all=True)).jobs == job_pb2.JobFilter(namespace="shop")
-    async with refused() as told:
+    async with refused() as error:
         await create(kind=replay)
-    assert told.field == "action.all"
-    async with refused() as told:
+    assert error.field == "action.all"
+    async with refused() as error:
         await create(kind=replay, executions={"queue": "shell"})
-    assert told.reason == "PERMISSION_DENIED"
+    assert error.reason == "PERMISSION_DENIED"
 
 
 async def test_an_editor_neither_applies_nor_prunes_limits(teams: Teams) -> None:
@@ -137,9 +137,9 @@ async def test_an_editor_neither_applies_nor_prunes_limits(teams: Teams) -> None
     with_limit = apply_pb2.ApplyRequest(namespace="shop", application="app", limits=[limit])
     await stub.Apply(with_limit, metadata=bearer(teams.admin_token))
     for request in (with_limit, apply_pb2.ApplyRequest(application="app", prune=True)):
-        async with refused() as told:
+        async with refused() as error:
             await stub.Apply(request, metadata=metadata)
-        assert told.reason == "PERMISSION_DENIED"
+        assert error.reason == "PERMISSION_DENIED"
     await stub.Apply(apply_pb2.ApplyRequest(application="other", prune=True), metadata=metadata)
 
 
@@ -152,9 +152,9 @@ async def test_why_does_not_name_the_job_of_another_namespace(teams: Teams) -> N
     waiting = (await teams.admin.create("h", queue="one")).id
     core.fire()
     assert "bank-secret" in str(await teams.admin.explain(waiting))
-    told = repr(await viewer.explain(waiting))
-    assert "LIMIT_FULL" in told
-    assert "bank" not in told
+    reported = repr(await viewer.explain(waiting))
+    assert "LIMIT_FULL" in reported
+    assert "bank" not in reported
 
 
 async def test_a_namespace_admin_cannot_grant_more_than_it_has(teams: Teams) -> None:

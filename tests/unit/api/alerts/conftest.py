@@ -1,4 +1,4 @@
-"""A node with a channel, and the receiver of its webhooks."""
+"""Fixtures: a node with an alert channel, and a receiver for its webhooks."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -27,7 +27,7 @@ def core(tmp_path: Path) -> Iterator[LocalCore]:
 
 @pytest.fixture
 async def client(core: LocalCore, receiver: Receiver) -> AsyncIterator[Client]:
-    """A client of a node that has the channel "ops", and a rule for dead letters."""
+    """A client of a node that has the channel "ops" and a rule for dead letters."""
     server = ApiServer(core, listen="127.0.0.1:0", alerts=AlertSettings((f"{receiver.origin}/hooks",)))
     try:
         async with Client([f"127.0.0.1:{await server.start()}"]) as client:

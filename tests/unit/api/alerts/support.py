@@ -1,4 +1,4 @@
-"""Dead letters that raise alerts, and a courier that delivers them."""
+"""Helpers that create dead letters to raise alerts, and run the delivery loop."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ def make_dead_letters(core: LocalCore, *names: str) -> None:
 
 
 async def deliver(core: LocalCore, client: Client, attempts: int, *allowed: str) -> list[AlertDelivery]:
-    """Runs a new leader's courier until so many attempts are on record. Returns the deliveries, oldest first."""
+    """Runs a new delivery loop until the given number of attempts is recorded. Returns the deliveries, oldest first."""
     sender = Sender(AlertSettings(allowed), "test")
     task = asyncio.create_task(
         delivery_loop.DeliveryLoop(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()

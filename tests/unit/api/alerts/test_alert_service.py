@@ -1,4 +1,4 @@
-"""AlertService and the courier, against a real receiver of webhooks and a real mail server on loopback."""
+"""AlertService and the delivery loop, against a real webhook receiver and a real mail server on loopback."""
 
 import asyncio
 import email

@@ -1,4 +1,4 @@
-"""A channel waits or stops as a whole, against a real receiver of webhooks and a real mail server on loopback."""
+"""A channel backs off or stops as a whole. Uses a real webhook receiver and a real mail server on loopback."""
 
 import asyncio
 import base64
@@ -128,7 +128,7 @@ async def test_a_proxy_carries_only_allowed_webhooks(receiver: Receiver, monkeyp
         assert await post(receiver, receiver.url, receiver.origin, proxy=address) == Outcome()
         assert "allow_webhooks" in (await post(receiver, receiver.url, proxy.origin, proxy=address)).error
         secure = receiver.url.replace("http:", "https:")
-        assert (await post(receiver, secure, secure, proxy=address)).error == "the proxy answers HTTP 501"
+        assert (await post(receiver, secure, secure, proxy=address)).error == "the proxy returned HTTP 501"
         monkeypatch.setenv("HTTP_PROXY", proxy.origin)
         await post(receiver, receiver.url, receiver.origin)
         login = "Basic " + base64.b64encode(b"ann:sesame").decode()
@@ -143,23 +143,23 @@ async def test_a_proxy_carries_only_allowed_webhooks(receiver: Receiver, monkeyp
 
 
 class MailServer:
-    """Gives the answers in `answers`, and keeps letters to slow@ waiting."""
+    """An SMTP handler that sends the replies in `replies`, and stalls on e-mail to slow@."""
 
     def __init__(self) -> None:
-        self.answers: dict[str, str] = {}
+        self.replies: dict[str, str] = {}
         self.recipients: list[str] = []
         self.options: dict[str, Any] = {}
         self.address = ""
 
     async def handle_RCPT(self, _server: SMTP, _session: object, envelope: Envelope, address: str, _: object) -> str:
         envelope.rcpt_tos.append(address)
-        return self.answers.get("RCPT", "250 OK")
+        return self.replies.get("RCPT", "250 OK")
 
     async def handle_DATA(self, _server: SMTP, _session: object, envelope: Envelope) -> str:
         self.recipients += envelope.rcpt_tos
         if envelope.rcpt_tos[0].startswith("slow@"):
             await asyncio.Event().wait()
-        return self.answers.get("DATA", "250 OK")
+        return self.replies.get("DATA", "250 OK")
 
     def sender(self, *login: str, ca_file: Path | None = None) -> Sender:
         smtp = SmtpSettings(self.address, "jobs@example.test", "starttls" if login else "none", *login)
@@ -175,7 +175,7 @@ async def server() -> AsyncIterator[MailServer]:
 
 
 @pytest.mark.parametrize(
-    ("step", "answer", "verdict"),
+    ("step", "reply", "verdict"),
     [
         ("RCPT", "550 no such user", Verdict.CHANNEL_REFUSED),
         ("RCPT", "450 greylisted", Verdict.NOT_NOW),
@@ -184,10 +184,10 @@ async def server() -> AsyncIterator[MailServer]:
         ("DATA", "554 looks like spam", Verdict.MESSAGE_REFUSED),
     ],
 )
-async def test_smtp_replies_are_classified(server: MailServer, step: str, answer: str, verdict: Verdict) -> None:
-    server.answers[step] = answer
+async def test_smtp_replies_are_classified(server: MailServer, step: str, reply: str, verdict: Verdict) -> None:
+    server.replies[step] = reply
     outcome = await server.sender().send(alert_pb2.AlertChannel(email="ops@example.test"), MESSAGE)
-    assert outcome == Outcome(verdict, f"SMTP {answer}")
+    assert outcome == Outcome(verdict, f"SMTP {reply}")
 
 
 async def test_a_wrong_password_stops_the_channel(server: MailServer, tmp_path: Path) -> None:
@@ -232,7 +232,7 @@ async def test_a_slow_mail_server_blocks_neither_other_channels_nor_a_new_addres
     )
     task = asyncio.create_task(runner.run())
     try:
-        await eventually(lambda: len(server.recipients) == 6, "all slow letters are under way")
+        await eventually(lambda: len(server.recipients) == 6, "all slow e-mails are in flight")
         put("other", "ann")
         put("slow0", "bob")
         runner.wake()

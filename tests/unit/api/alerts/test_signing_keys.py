@@ -1,4 +1,4 @@
-"""A webhook's secret in a file of the nodes."""
+"""Webhook signing secrets that are stored in files on the nodes."""
 
 import logging
 from collections.abc import AsyncIterator

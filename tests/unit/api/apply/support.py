@@ -1,4 +1,4 @@
-"""The SDK against a node in this process, whose time and worker the test drives."""
+"""Helpers for apply tests, which use the SDK against an in-process node whose clock and worker the test controls."""
 
 import asyncio
 from collections.abc import Awaitable, Collection, Iterable
@@ -19,7 +19,7 @@ START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
 
 def etl(*more: Node, **root: Any) -> WorkflowSpec:
-    """extract -> load -> mail, where mail runs whatever has happened."""
+    """Returns the workflow extract -> load -> mail, where mail runs whatever the outcome of load."""
     nodes = [
         Node("extract", JobSpec("extract", **(root or {"cron": "* * * * *"}))),
         Node("load", JobSpec("load"), depends_on=["extract"]),
@@ -33,7 +33,7 @@ def downstream(name: str, *upstreams: int | str, **settings: Any) -> JobSpec:
 
 
 async def outcomes(client: Client, resources: Iterable[Any], *, dry_run: bool = False) -> dict[str, str]:
-    """Applies the whole of one application. Returns the outcomes by name."""
+    """Applies the complete resource list of one application. Returns the outcomes by name."""
     results = await client.apply(resources, application="shop", prune=True, dry_run=dry_run)
     return {one.name: one.outcome for one in results}
 
@@ -43,14 +43,14 @@ def differences(result: Ensured) -> dict[str, tuple[str, str]]:
 
 
 def lease(api: Api, after_s: int = 0) -> Leased:
-    """Lets time pass, and leases everything that is due."""
+    """Advances the clock, and leases everything that is due."""
     api.core.now_ms += after_s * 1000
     api.core.fire()
     return api.core.lease(api.core.open_session())
 
 
 def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[tuple[str, int]]:
-    """Works until nothing is ready. Returns each handler with its scheduled time, in seconds since the start."""
+    """Runs executions until none is ready. Returns each handler with its scheduled time, in seconds since the start."""
     api.core.now_ms += after_s * 1000
     ran = []
     while (leased := lease(api)).executions:
@@ -73,7 +73,7 @@ def received(api: Api, *, fails: bool = False) -> tuple[bytes, str]:
 
 
 def expire(api: Api) -> None:
-    """Has retention remove everything that has ended."""
+    """Makes retention remove everything that has finished."""
     api.core.now_ms += 3_600_000
     for _ in range(5):
         api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=1_000, age_ms=1_000)))
@@ -86,7 +86,7 @@ def declared_rows(api: Api) -> int:
 
 
 async def with_ticks(api: Api, call: Awaitable[T]) -> T:
-    """Supplies the entries that a leader proposes while work is left."""
+    """Awaits a call while applying the entries that a leader would propose to finish pending work."""
     task = asyncio.ensure_future(call)
     while not (await asyncio.wait([task], timeout=0.01))[0]:
         await api.core.apply_nothing()

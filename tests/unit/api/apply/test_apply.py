@@ -138,6 +138,6 @@ async def test_a_large_application_is_applied_in_batches(sdk: Client, monkeypatc
 
 
 async def test_twenty_replicas_apply_at_once(sdk: Client) -> None:
-    answers = await asyncio.gather(*(sdk.apply(SHOP, application="shop", prune=True) for _ in range(20)))
-    assert sum(one.changed for results in answers for one in results) == 4
+    responses = await asyncio.gather(*(sdk.apply(SHOP, application="shop", prune=True) for _ in range(20)))
+    assert sum(one.changed for results in responses for one in results) == 4
     assert len([job async for job in sdk.list()]) == 4

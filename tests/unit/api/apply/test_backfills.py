@@ -1,4 +1,4 @@
-"""A backfill is work that its job still owes: deployments, commands by name and `why` all reckon with it."""
+"""Applies, commands by name and `why` all treat a running backfill as pending work of its job."""
 
 from dataclasses import replace
 from datetime import date
@@ -148,8 +148,8 @@ async def test_the_pause_of_a_replaced_job_ends_with_its_backfill(api: Api, sdk:
 async def test_why_advises_no_backfill_or_trigger_of_a_job_that_has_ended(api: Api, sdk: Client, end: str) -> None:
     async def remedies() -> list[str]:
         days = (None, date(START.year - 1, 1, 1), date(START.year - 1, 1, 2), date(START.year + 1, 1, 1))
-        answers = [await sdk.explain(1, when=day) for day in days]
-        found = [one.remedy for answer in answers for one in (answer, *answer.also)]
+        explanations = [await sdk.explain(1, when=day) for day in days]
+        found = [one.remedy for explanation in explanations for one in (explanation, *explanation.also)]
         return [remedy for remedy in found if "backfill" in remedy or "trigger" in remedy]
 
     await outcomes(sdk, [YEARLY])

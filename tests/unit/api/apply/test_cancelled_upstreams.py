@@ -1,4 +1,4 @@
-"""Followers hear of a cancelled upstream in the order of its ticks, and no run waits for it afterwards."""
+"""Downstream jobs are notified of a cancelled upstream's ticks in order, and no run waits for it afterwards."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A copy of an apply that comes after other changes leaves the resources of its first call alone."""
+"""A delayed duplicate of an apply does not undo the changes that were made after the original call."""
 
 from dataclasses import replace
 from datetime import date

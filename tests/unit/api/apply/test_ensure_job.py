@@ -1,4 +1,4 @@
-"""EnsureJob: create, update or leave alone."""
+"""EnsureJob creates a job, updates it, or leaves it unchanged."""
 
 import asyncio
 from dataclasses import replace

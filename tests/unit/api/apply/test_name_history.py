@@ -1,4 +1,4 @@
-"""Every list and question by name covers the replaced and pruned holders of the name."""
+"""Every list and explanation by name also covers the name's replaced and pruned jobs."""
 
 from dataclasses import replace
 from datetime import date, timedelta
@@ -37,13 +37,16 @@ def singles(round_: int) -> list[JobSpec]:
 
 
 def flow(round_: int) -> list[WorkflowSpec]:
-    """Each round moves the step b to another place."""
+    """Returns a workflow whose step b is in a different place in each round."""
     more = [Node(f"s{at}", JobSpec("s"), depends_on=["a"]) for at in range(round_)]
     return [WorkflowSpec("w", [Node("a", A), *more, Node("b", JobSpec("b", name="b"), depends_on=["a"])])]
 
 
 async def deploy_thrice(api: Api, sdk: Client, is_workflow: bool, failing: str = "") -> None:
-    """Each holder has two ticks. The second is replaced, and the first is pruned."""
+    """Gives one name to three jobs in a row, with two ticks each.
+
+    The first job is pruned, and the second is replaced.
+    """
     for round_ in range(3):
         await outcomes(sdk, flow(round_) if is_workflow else singles(round_))
         for _ in range(2):
@@ -87,9 +90,9 @@ async def test_a_workflows_name_finds_the_run_of_an_earlier_time(api: Api, sdk: 
 @pytest.mark.parametrize("is_workflow", [False, True])
 async def test_why_explains_the_job_that_had_the_name_at_that_time(api: Api, sdk: Client, is_workflow: bool) -> None:
     await deploy_thrice(api, sdk, is_workflow, failing="b")
-    answer = await sdk.explain("b", when=START + MINUTE)
-    assert (answer.reason, answer.job_id) == ("FAILED", 2)
-    assert "NOT_CREATED_YET" not in [one.reason for one in answer.also]
+    explanation = await sdk.explain("b", when=START + MINUTE)
+    assert (explanation.reason, explanation.job_id) == ("FAILED", 2)
+    assert "NOT_CREATED_YET" not in [one.reason for one in explanation.also]
     assert (await sdk.explain("b", when=START - timedelta(days=1))).reason == "NOT_CREATED_YET"
 
 
@@ -142,7 +145,7 @@ async def test_a_name_excludes_a_step_that_had_another_name(api: Api, sdk: Clien
     assert [one.job_name async for one in sdk.executions("b")] == ["b"]
 
 
-@pytest.mark.parametrize("holder", [A, WorkflowSpec("v", [Node("a", A)]), WorkflowSpec("w", [Node("renamed", A)])])
+@pytest.mark.parametrize("successor", [A, WorkflowSpec("v", [Node("a", A)]), WorkflowSpec("w", [Node("renamed", A)])])
 @pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("a", 60)])])
 async def test_a_name_still_reaches_a_step_that_no_longer_has_it(
     api: Api, sdk: Client, successor: JobSpec | WorkflowSpec, action: str, ran: list[tuple[str, int]]
@@ -160,7 +163,7 @@ async def test_a_name_still_reaches_a_step_that_no_longer_has_it(
     assert declared_rows(api) == 0
 
 
-@pytest.mark.parametrize("holder", ["job", "other workflow", "renamed step"])
+@pytest.mark.parametrize("successor", ["job", "other workflow", "renamed step"])
 @pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
 async def test_the_overlap_policy_counts_the_run_of_a_step_that_lost_the_name(
     api: Api, sdk: Client, successor: str, overlap: OverlapPolicy, later: list[tuple[str, int]]

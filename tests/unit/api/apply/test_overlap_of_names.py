@@ -1,4 +1,4 @@
-"""The overlap policy of a name holds between its holders, whichever of them has the queue or the backfill."""
+"""The overlap policy applies across a job and its predecessors, whichever of them has the queue or the backfill."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ EXCLUSIVE_POLICIES = [OverlapPolicy.SKIP, OverlapPolicy.QUEUE, OverlapPolicy.REP
 
 
 def flow(last: str, policy: OverlapPolicy) -> list[WorkflowSpec]:
-    """Another last step makes another workflow. That step has a queue without workers."""
+    """Returns a workflow that is replaced whenever its last step differs. That step's queue has no workers."""
     root = JobSpec("a", name="a", cron="* * * * *", overlap=policy)
     return [WorkflowSpec("w", [Node("a", root), Node(last, JobSpec(last, queue="idle"), depends_on=["a"])])]
 
@@ -28,7 +28,7 @@ def step_backfills(api: Api) -> Leased:
     return lease(api)
 
 
-@pytest.mark.parametrize("holders", ["b", "bc"])
+@pytest.mark.parametrize("last_steps", ["b", "bc"])
 async def test_replace_skips_the_queued_ticks_of_predecessors(api: Api, sdk: Client, last_steps: str) -> None:
     for last in last_steps:
         await outcomes(sdk, flow(last, OverlapPolicy.QUEUE))
@@ -114,7 +114,7 @@ def alone(workflow: str, job: str) -> WorkflowSpec:
     return WorkflowSpec(workflow, [Node("root", minutely(job))])
 
 
-@pytest.mark.parametrize("heirs", [[alone("w", "a")], [alone("w", "a"), alone("w", "c")], [minutely("a")]])
+@pytest.mark.parametrize("successors", [[alone("w", "a")], [alone("w", "a"), alone("w", "c")], [minutely("a")]])
 @pytest.mark.parametrize("rest", [[], [JobSpec("b", name="b", cron="@yearly")]])
 async def test_a_prune_starts_no_tick_that_waits_behind_another_pruned_workflow(
     api: Api, sdk: Client, successors: list[WorkflowSpec | JobSpec], rest: list[JobSpec]
@@ -160,7 +160,7 @@ async def test_the_backfills_of_a_predecessor_and_its_successor_both_finish(
 async def test_a_run_that_ends_during_a_resume_unblocks_the_queue_of_its_successor(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The old backfill would wait for room in that queue, and the queue for the old workflow's end."""
+    """Guards against a deadlock: the old backfill waits for space in that queue, and the queue for the old workflow."""
     await outcomes(sdk, flow("b", OverlapPolicy.SKIP))
     backfill = await sdk.create_backfill("a", START - 2 * MINUTE, START)
     running = step_backfills(api)
@@ -180,8 +180,8 @@ async def test_a_run_that_ends_during_a_resume_unblocks_the_queue_of_its_success
 
 
 async def about_backfill(sdk: Client, job: int | str) -> Explanation:
-    answer = await sdk.explain(job)
-    (found,) = [one for one in (answer, *answer.also) if one.summary.startswith("Backfill")]
+    explanation = await sdk.explain(job)
+    (found,) = [one for one in (explanation, *explanation.also) if one.summary.startswith("Backfill")]
     return found
 
 

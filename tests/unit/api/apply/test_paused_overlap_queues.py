@@ -1,4 +1,6 @@
-"""The overlap queue of a COMPLETED or replaced job stands still during a pause of it, its workflow or its successor."""
+"""The overlap queue of a COMPLETED or replaced job is suspended while the job, its workflow or its
+successor is paused.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -20,7 +22,7 @@ QUEUED = [("extract", 120), ("extract", 180)]
 
 
 def fill_queue(api: Api) -> Leased:
-    """Returns the run that two further ticks wait for."""
+    """Starts a run, and queues two more ticks behind it. Returns that run."""
     first, *_ = [lease(api, 60) for _ in range(3)]
     return first
 
@@ -42,8 +44,8 @@ async def test_a_workflow_pause_suspends_the_overlap_queue(api: Api, sdk: Client
     if way == "workflow":
         await sdk.resume_workflow("etl")
     elif way == "advice":
-        answer = await sdk.explain(1)
-        assert "raftsched job resume 1" in [one.command for one in (answer, *answer.also)]
+        explanation = await sdk.explain(1)
+        assert "raftsched job resume 1" in [one.command for one in (explanation, *explanation.also)]
         await sdk.resume(1)
     else:
         await sdk.create_bulk_action(BulkKind.RESUME_JOBS, handler="extract")

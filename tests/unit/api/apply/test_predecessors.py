@@ -1,4 +1,4 @@
-"""The replaced jobs and workflows of a name stay within the reach of commands, prunes, searches and retention."""
+"""Commands, prunes, searches and retention still reach the replaced jobs and workflows of a name."""
 
 from dataclasses import replace
 from typing import Any
@@ -37,7 +37,7 @@ ALL_DONE = DependencyRule.ALL_DONE
 
 
 def flow(*more: Node) -> WorkflowSpec:
-    """Its steps have names of their own."""
+    """Returns a workflow whose steps have job names."""
     return WorkflowSpec("w", [Node("a", A), Node("b", JobSpec("b", name="b"), depends_on=["a"]), *more])
 
 
@@ -80,7 +80,7 @@ async def test_a_name_reaches_the_retry_of_a_replaced_job_or_step(
     assert (await sdk.get(2)).state == "CANCELLED"
 
 
-@pytest.mark.parametrize("owed", ["backfill", "queue", "pause"])
+@pytest.mark.parametrize("pending", ["backfill", "queue", "pause"])
 async def test_a_prune_stops_the_replaced_workflow_too(api: Api, sdk: Client, pending: str) -> None:
     root = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE}
     await outcomes(sdk, [etl(**root)])
@@ -180,9 +180,9 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
     await sdk.create_workflow([*roots, *later])
     await sdk.trigger(1)
     run_all(api)
-    answer = await sdk.explain(4)
-    assert (answer.reason, answer.blocking_job_ids) == ("UPSTREAM_FAILED", (2,))
-    assert "job 2 (workflow 1 / s) has no run at that time" in answer.summary
+    explanation = await sdk.explain(4)
+    assert (explanation.reason, explanation.blocking_job_ids) == ("UPSTREAM_FAILED", (2,))
+    assert "job 2 (workflow 1 / s) has no run at that time" in explanation.summary
     api.core.now_ms += 60_000
     api.core.fire()
     worker = api.core.open_session()
@@ -190,9 +190,9 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
     api.core.machine.commit()
     assert "no run" not in (await sdk.explain(4)).summary
     run_all(api)
-    answer = await sdk.explain(4)
-    assert answer.reason == "UPSTREAM_UNFINISHED"
-    assert "the run of" not in answer.summary
+    explanation = await sdk.explain(4)
+    assert explanation.reason == "UPSTREAM_UNFINISHED"
+    assert "the run of" not in explanation.summary
 
 
 @pytest.mark.parametrize("after", [[], [WIDER], [flow()]])
@@ -296,7 +296,10 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_that_a_later_step_has_be
 
 
 async def queue_in_three_generations(api: Api, sdk: Client) -> None:
-    """The first workflow's tick waits for a worker, and the ticks of the two later workflows wait behind it."""
+    """Replaces a workflow twice.
+
+    The first workflow's tick waits for a worker, and both successors' ticks wait behind it.
+    """
     root = Node("a", replace(A, overlap=OverlapPolicy.QUEUE))
     for count in range(3):
         steps = [Node(f"s{at}", JobSpec("s"), depends_on=["a"]) for at in range(count)]

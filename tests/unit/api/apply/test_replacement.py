@@ -1,4 +1,4 @@
-"""Replacing and pruning start nothing more, lose no owed work silently, and leave the old jobs within reach."""
+"""Replacing and pruning start no extra runs, drop no pending work silently, and keep the old jobs accessible."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -214,7 +214,7 @@ async def test_a_successor_runs_an_instance_that_a_replay_has_revived(api: Api, 
     assert run_all(api) == [("a", 60)]
     await outcomes(sdk, [A, downstream("b", "a", rule=ALL_DONE), last])
     await sdk.resume("b")
-    # The last job has had this tick.
+    # The last job has already run this tick.
     assert run_all(api) == [("b", 60)]
 
 

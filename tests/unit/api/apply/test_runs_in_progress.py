@@ -1,4 +1,4 @@
-"""A list is applied while a tick is on its way through the jobs: each job runs that tick once, after its upstreams."""
+"""An apply while a tick propagates through dependent jobs: each job runs that tick once, after its upstreams."""
 
 import random
 from dataclasses import replace
@@ -20,7 +20,7 @@ def root(name: str) -> JobSpec:
 
 
 class Worker:
-    """Takes whatever is ready, and ends executions in a random order."""
+    """Leases whatever is ready, and finishes executions in random order."""
 
     def __init__(self, api: Api, rng: random.Random) -> None:
         self._api, self._rng = api, rng

@@ -1,4 +1,4 @@
-"""A job that changes its schedule, or hands it to a successor, runs or records every tick."""
+"""When a job changes its schedule or is replaced by a successor, every tick is either run or recorded as skipped."""
 
 import asyncio
 from collections.abc import Awaitable, Iterator
@@ -39,7 +39,7 @@ CLOCKS = pytest.mark.parametrize(
 
 @contextmanager
 def clocks(api: Api, node_ms: int, replicated_ms: int) -> Iterator[None]:
-    """The node plans by one clock, and its commands apply by the other. Both count from the start."""
+    """Makes the node plan by one clock and apply its commands by the other. Both times are offsets from the start."""
     core, apply = api.core, api.core.apply
 
     def apply_then(command: command_pb2.Command) -> Result:
@@ -56,7 +56,7 @@ def clocks(api: Api, node_ms: int, replicated_ms: int) -> Iterator[None]:
 
 
 def ticks_s(api: Api) -> list[int]:
-    """Works through the next two minutes. Returns the scheduled times of the handler "extract"."""
+    """Runs everything in the next two minutes. Returns the scheduled times of the handler "extract"."""
     return [at_s for after_s in (1, 60) for handler, at_s in run_all(api, after_s) if handler == "extract"]
 
 
@@ -126,7 +126,9 @@ def skipped(api: Api, job: int) -> list[tuple[int, int, int]]:
 
 
 async def with_leader(api: Api, call: Awaitable[object]) -> None:
-    """Extends a minutely table, or else stamps jobs, each time that the call waits for another entry."""
+    """Acts as the leader whenever the call waits for a new entry: extends a minutely tick table, or else
+    stamps jobs.
+    """
     core, task, waits = api.core, asyncio.ensure_future(call), api.core.waiting
     while True:
         waits += 1
@@ -147,7 +149,7 @@ async def with_leader(api: Api, call: Awaitable[object]) -> None:
 
 
 @pytest.mark.parametrize("how", ["update", "ensure", "replace", "prune"])
-@pytest.mark.parametrize("before", ["waiting", "starved", "paused"])
+@pytest.mark.parametrize("before", ["waiting", "awaiting ticks", "paused"])
 async def test_a_change_after_an_outage_covers_the_ticks_beyond_the_tick_table(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, how: str, before: str
 ) -> None:
@@ -156,7 +158,7 @@ async def test_a_change_after_an_outage_covers_the_ticks_beyond_the_tick_table(
     if before == "paused":
         await sdk.pause(1)
     api.core.now_ms += 120 * 60_000 + 30_000
-    if before == "starved":
+    if before == "awaiting ticks":
         api.core.fire()
     if how == "update":
         await with_leader(api, sdk.update(1, cron="0 0 * * *"))
@@ -167,7 +169,7 @@ async def test_a_change_after_an_outage_covers_the_ticks_beyond_the_tick_table(
     assert ran == ([] if before == "paused" or how == "prune" else [7_200])
     job = 1
     if (before, how) == ("paused", "replace"):
-        # The successor has taken over the pause with its ticks.
+        # The successor has inherited the pause and its missed ticks.
         job = (await sdk.get_workflow("etl")).id
         await with_leader(api, sdk.resume(job))
         ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]

@@ -1,4 +1,4 @@
-"""An apply is planned as a whole: after it, the cluster is as the list says, or the call is refused."""
+"""An apply is planned as a whole: either the cluster matches the resource list afterwards, or the call is refused."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -203,7 +203,7 @@ async def test_changing_a_payload_that_a_backlog_needs_prevents_all_changes(
     for _ in range(2):
         await sdk.trigger("a")
     for dry_run in (True, False):
-        with pytest.raises(JobStateForbids, match="need the payload"):
+        with pytest.raises(JobStateForbids, match="need the old payload"):
             await outcomes(sdk, specs("new"), dry_run=dry_run)
     assert (await sdk.get("a2")).payload == b"old"
     run_all(api)

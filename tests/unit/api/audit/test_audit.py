@@ -38,13 +38,13 @@ HOUR = timedelta(hours=1)
 START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
 READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Backup")
-# The work of workers and handlers, and a check that changes no data.
+# Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
-# Raft makes these changes; they have tests of their own below.
+# These changes are made by Raft, not by a command. They have separate tests below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
-# These are described by their plan, in `ensured_record`.
+# The audit records of these calls are built from their plan, in `ensured_record`.
 BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit"}
-# The calls whose commands have other names.
+# The calls whose commands are named differently.
 COMMANDS = {
     "CreateGrant": "put_grant",
     "RetryExecution": "retry_now",
@@ -64,7 +64,7 @@ async def ann(api: Api) -> AsyncIterator[Client]:
 
 
 async def actions(client: Client, job: int | str | None = None, **where: Any) -> list[str]:
-    """Oldest first."""
+    """Returns the actions in the audit trail, oldest first."""
     return [one.action async for one in client.audit(job, linearizable=True, **where)][::-1]
 
 

@@ -1,4 +1,4 @@
-"""Records hold no payloads, and stand in the trail of each namespace that their call has reached."""
+"""Audit records contain no payloads, and appear in the trail of every namespace that their call affected."""
 
 from collections.abc import AsyncIterator
 

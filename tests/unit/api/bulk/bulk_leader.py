@@ -1,4 +1,4 @@
-"""The leader's pump of bulk actions, stepped by hand."""
+"""A test driver for the leader's background loop that executes bulk actions."""
 
 from raftsched.dispatch import bulk_loop
 from raftsched.dispatch.pending import OnResult
@@ -7,7 +7,7 @@ from tests.unit.api.support import Api
 
 
 class Leader:
-    """A pump whose steps are all applied twice, as if their first answers were late."""
+    """Steps a bulk loop by hand. Every command is applied twice, as if it had been proposed again after a timeout."""
 
     def __init__(self, api: Api) -> None:
         self.core = core = api.core

@@ -1,4 +1,4 @@
-"""Bulk actions from the SDK to the store, with the leader's pump stepped by hand."""
+"""Bulk actions from the SDK to the store, with the leader's bulk loop stepped by hand."""
 
 from collections.abc import AsyncIterator
 from datetime import timedelta
@@ -41,7 +41,7 @@ async def client(api: Api) -> AsyncIterator[Client]:
 
 
 async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
-    """Returns the session of the worker that failed them."""
+    """Creates dead letters. Returns the session of the worker that failed them."""
     await client.create_many(JobSpec(handler=handler) for handler in handlers)
     api.core.fire()
     session = api.core.open_session()
@@ -51,7 +51,7 @@ async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
 
 
 async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
-    """Each step has another leader."""
+    """Runs the bulk actions to their end, with a new leader for each step."""
     while Leader(api).step():
         pass
     return await client.get_bulk_action(action.id, linearizable=True)

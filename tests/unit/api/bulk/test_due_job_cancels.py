@@ -1,4 +1,4 @@
-"""A bulk cancel of executions takes the due jobs that have not fired, like those that have."""
+"""A bulk cancel of executions also cancels the matching jobs that are due but have not fired."""
 
 from dataclasses import replace
 from datetime import timedelta

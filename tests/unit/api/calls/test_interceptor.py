@@ -1,4 +1,4 @@
-"""Errors, admission and the access log around every call, seen from the other end of a real channel."""
+"""Errors, admission control and the access log, as a client sees them over a real channel."""
 
 import asyncio
 import logging
@@ -24,7 +24,7 @@ Connect = Callable[[AsyncIterator[worker_pb2.WorkerMessage], Any], Any]
 async def serving(
     get_job: GetJob | None = None, connect: Connect | None = None, max_calls: int = 100
 ) -> AsyncIterator[grpc.aio.Channel]:
-    """A server whose GetJob and Connect do just this."""
+    """Runs a server with the given handlers for GetJob and Connect."""
     server = grpc.aio.server(interceptors=[CallInterceptor(max_calls=max_calls)])
     jobs, workers = job_pb2_grpc.JobServiceServicer(), worker_pb2_grpc.WorkerServiceServicer()
     if get_job is not None:
@@ -41,15 +41,18 @@ async def serving(
             yield channel
     finally:
         await server.stop(0)
-        # `stop` does not wait for the tasks of calls, whose last events would then reach a closed loop.
+        # `stop` does not wait for the calls' tasks, whose last events would otherwise reach a closed event loop.
         if left := asyncio.all_tasks() - others:
             _, stuck = await asyncio.wait(left, timeout=DEADLINE_S)
             assert not stuck
 
 
 def own_records(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
-    """gRPC has one queue of events for a process. The running loop logs an error for each late event of a closed loop,
-    which any earlier test may have left."""
+    """Returns the log records, without the "Event loop is closed" errors that earlier tests cause.
+
+    gRPC has one event queue per process. The running event loop logs an error for each late event of a closed loop,
+    which any earlier test may have left behind.
+    """
     return [
         record
         for record in caplog.records

@@ -1,4 +1,4 @@
-"""Bytes that are no message, or a strange one: every method answers with a typed error, and the server lives."""
+"""Undecodable or unusual requests: every method returns a typed error, and the server keeps running."""
 
 import random
 from collections.abc import AsyncIterator
@@ -27,9 +27,9 @@ NOT_OUR_FAULT = {
 
 @pytest.mark.parametrize("method", REQUESTS)
 async def test_undecodable_bytes_are_refused(api: Api, method: str, caplog: pytest.LogCaptureFixture) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.channel.unary_unary(method)(b"\xff\xff\xff\xff")
-    assert (told.code, told.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "PROTOCOL_VIOLATION")
+    assert (error.code, error.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "PROTOCOL_VIOLATION")
     assert "Traceback" not in caplog.text
 
 
@@ -45,7 +45,7 @@ async def test_no_request_causes_an_internal_error(api: Api, caplog: pytest.LogC
 
 
 def strange(kind: type[Message], rng: random.Random, depth: int = 0) -> Message:
-    """A message of this kind with some of its fields set to values that somebody might send by mistake."""
+    """Returns a message of this type with some fields set to values that a client might send by mistake."""
     message = kind()
     for field in kind.DESCRIPTOR.fields:
         if rng.random() < 0.4:
@@ -102,7 +102,7 @@ async def test_a_stream_with_undecodable_bytes_ends_with_a_typed_error(
         await call.write(worker_pb2.WorkerMessage().SerializeToString())
         await call.read()
         await call.write(b"\xff\xff\xff\xff")
-        async with refused() as told:
+        async with refused() as error:
             await call.read()
-    assert (told.code, told.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "PROTOCOL_VIOLATION")
+    assert (error.code, error.reason) == (grpc.StatusCode.INVALID_ARGUMENT, "PROTOCOL_VIOLATION")
     assert "Traceback" not in caplog.text

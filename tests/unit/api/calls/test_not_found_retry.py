@@ -1,4 +1,4 @@
-"""A node that is behind catches up before it says that something does not exist."""
+"""A lagging node catches up before it reports that something does not exist."""
 
 import pytest
 
@@ -24,6 +24,6 @@ async def test_a_plain_read_finds_what_another_node_has_confirmed(api: Api, asks
 
 async def test_only_a_node_with_a_quorum_says_not_found(api: Api) -> None:
     for api.core.has_quorum, reason in ((True, "JOB_NOT_FOUND"), (False, "NO_QUORUM")):
-        async with refused() as told:
+        async with refused() as error:
             await api.jobs.GetJob(job_pb2.GetJobRequest(id=1))
-        assert told.reason == reason
+        assert error.reason == reason

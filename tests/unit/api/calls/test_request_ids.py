@@ -1,4 +1,4 @@
-"""Calls with a request_id, of which a copy arrives late: it answers, and changes nothing."""
+"""A delayed duplicate of a call with a request_id gets a normal response, and changes nothing."""
 
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
@@ -40,9 +40,9 @@ async def state(api: Api, job: int) -> int:
 
 
 async def conflict(call: Callable[[], Awaitable[Any]]) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await call()
-    assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
+    assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
 async def test_a_duplicate_pause_after_the_resume_returns_the_job_unchanged(api: Api) -> None:
@@ -71,14 +71,14 @@ async def test_duplicate_resumes_and_reschedules_have_no_effect(api: Api) -> Non
         for number, time in enumerate(times)
     ]
     for move in (*moves, moves[0]):
-        answer = await api.jobs.RescheduleJob(move)
-    assert answer.job.run_at == times[1]
+        response = await api.jobs.RescheduleJob(move)
+    assert response.job.run_at == times[1]
 
 
 @pytest.mark.parametrize("etag", [False, True])
 @pytest.mark.parametrize("first", [3, 7])
 async def test_a_duplicate_update_does_not_undo_a_later_update(api: Api, etag: bool, first: int) -> None:
-    """Also one that found the job as it wanted it."""
+    """This also applies to an update that changed nothing the first time."""
     job = await create(api, priority=3)
 
     def update(priority: int, request_id: str, etag: str = "") -> job_pb2.UpdateJobRequest:
@@ -103,9 +103,9 @@ async def test_duplicate_deletes_and_cancels_have_no_effect(api: Api) -> None:
         assert (await api.jobs.CancelJob(cancel)).job.state == job_pb2.JOB_STATE_CANCELLED
     for _ in range(2):
         await api.jobs.DeleteJob(job_pb2.DeleteJobRequest(id=job.id, request_id="d"))
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CancelJob(cancel)
-    assert told.reason == "JOB_NOT_FOUND"
+    assert error.reason == "JOB_NOT_FOUND"
 
 
 async def test_a_duplicate_execution_cancel_has_no_effect(api: Api) -> None:
@@ -113,8 +113,8 @@ async def test_a_duplicate_execution_cancel_has_no_effect(api: Api) -> None:
     api.core.fire()
     cancel = execution_pb2.CancelExecutionRequest(id=1, request_id="c")
     for _ in range(2):
-        answer = await api.executions.CancelExecution(cancel)
-        assert answer.execution.state == execution_pb2.EXECUTION_STATE_CANCELLED
+        response = await api.executions.CancelExecution(cancel)
+        assert response.execution.state == execution_pb2.EXECUTION_STATE_CANCELLED
 
 
 async def test_duplicate_limit_changes_have_no_effect(api: Api) -> None:
@@ -178,7 +178,7 @@ async def test_a_retried_backfill_succeeds_even_if_the_schedule_has_changed(api:
 
 
 async def test_a_retry_on_another_node_returns_an_index_that_covers_the_change(api: Api) -> None:
-    """Else who reads at a third one next may be told that nothing has changed."""
+    """Otherwise the client's next read, on a third node, might not see the change."""
     job = await create(api, cron=job_pb2.Cron(expression="0 * * * *"))
     start, end = (Timestamp(seconds=START_MS // 1000 - hours * HOUR_S) for hours in (5, 1))
     backfill = backfill_pb2.Backfill(job_id=job.id, start=start, end=end)
@@ -208,7 +208,7 @@ async def test_a_retry_on_another_node_returns_an_index_that_covers_the_change(a
 
 
 async def test_the_client_gives_each_write_a_request_id(api: Api) -> None:
-    """So that it may repeat one whose outcome it does not know."""
+    """The id lets the client retry a write whose outcome is unknown."""
     async with Client([api.address]) as client:
         job = await client.create("h", every=timedelta(minutes=1))
         await client.pause(job.id)
@@ -216,5 +216,5 @@ async def test_the_client_gives_each_write_a_request_id(api: Api) -> None:
         await client.update(job.id, priority=7)
         await client.get(job.id, linearizable=True)
     with api.core.store.read() as view:
-        # Each has a row by time.
+        # Each request id also has a row in the index by time.
         assert view.entries(view.tables.idempotency) == 2 * 4

@@ -1,4 +1,4 @@
-"""Reads share a question to the quorum, but never one that was asked before they came."""
+"""Concurrent reads share a read barrier, but never a barrier that started before they arrived."""
 
 import asyncio
 import gc
@@ -10,7 +10,7 @@ from raftsched.model.errors import NoQuorum
 
 
 class Quorum:
-    """Answers each question when the test says so, with the number of questions asked by then."""
+    """A fake read barrier that completes when the test says so, and returns the number of barriers started by then."""
 
     def __init__(self) -> None:
         self.questions: list[asyncio.Future[int]] = []
@@ -22,7 +22,7 @@ class Quorum:
         return await question
 
     async def asked(self, count: int) -> None:
-        """Lets every task run until it waits; then so many questions have been asked in all."""
+        """Lets every task run until it blocks, and then asserts the total number of barriers started."""
         for _ in range(10):
             await asyncio.sleep(0)
         assert len(self.questions) == count
@@ -86,7 +86,8 @@ async def test_a_failure_without_waiting_readers_is_not_logged(
     read.cancel()
     await quorum.asked(1)
     quorum.questions[0].set_exception(NoQuorum())
-    # asyncio logs an unread failure when its task is freed. The barrier keeps the task until the next question.
+    # asyncio logs an unretrieved exception when its task is freed. SharedBarrier keeps the task until the next barrier
+    # starts.
     later = quorum.read()
     await quorum.asked(2)
     quorum.questions[1].set_result(9)

@@ -1,4 +1,4 @@
-"""Fields that this version does not know are found wherever they are, and named."""
+"""Unknown protobuf fields are detected at any depth, and the error names their path."""
 
 from pathlib import Path
 
@@ -58,7 +58,7 @@ def test_an_unknown_field_in_the_entry_of_a_map_is_found() -> None:
 
 
 async def test_every_call_refuses_an_unknown_field(tmp_path: Path) -> None:
-    # These requests are refused sooner when they are empty.
+    # An empty request of these types would be refused earlier, for another reason.
     fields = {"CreateJob": {"job": job()}, "BatchCreateJobs": {"jobs": [job()]}}
     async with running_api(tmp_path) as api:
         services = [descriptor_pool.Default().FindServiceByName(service.full_name) for service in api.server.services]
@@ -66,6 +66,6 @@ async def test_every_call_refuses_an_unknown_field(tmp_path: Path) -> None:
         assert len(methods) > 80
         for method in methods:
             request = message_factory.GetMessageClass(method.input_type)(**fields.get(method.name, {}))
-            async with refused() as told:
+            async with refused() as error:
                 await api.channel.unary_stream(grpc_path(method))(request.SerializeToString() + UNKNOWN).read()
-            assert (method.name, told.field, told.metadata.get("number")) == (method.name, "request", "99")
+            assert (method.name, error.field, error.metadata.get("number")) == (method.name, "request", "99")

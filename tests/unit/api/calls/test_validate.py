@@ -1,4 +1,4 @@
-"""Bad values outside of jobs: filters, ids, names to look up, and a worker's first message."""
+"""Validation of values other than jobs: filters, ids, names to look up, and a worker's first message."""
 
 from typing import Any
 

@@ -58,7 +58,7 @@ async def test_the_temporary_copy_is_deleted_when_the_client_disconnects(api: Ap
     call = api.cluster.Backup(cluster_pb2.BackupRequest())
     await call.read()
     call.cancel()
-    # The next one can only begin once the first has cleaned up.
+    # The next backup can start only after the first has cleaned up.
     while True:
         try:
             async for _ in api.cluster.Backup(cluster_pb2.BackupRequest()):
@@ -76,7 +76,7 @@ async def test_the_temporary_copy_is_deleted_even_if_the_call_is_cancelled_durin
     backups = Backups(core)
     first = backups.stream("ipv4:10.0.0.9:50000")
     assert await anext(first)
-    # As many calls as there are threads are before it.
+    # Occupy every thread of the pool, so that the deletion has to wait.
     free = threading.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(1))
@@ -105,13 +105,14 @@ async def test_a_stalled_client_does_not_block_other_backups(
             await fetch(api, tmp_path / "backup")
             break
         except grpc.aio.AioRpcError as error:
-            # The other has it still; or this machine was so slow that this one was given up too.
+            # Either the first client's backup is still in progress, or the machine was so slow that this backup timed
+            # out too.
             if error.code() not in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DEADLINE_EXCEEDED):
                 raise
-    async with refused() as told:
+    async with refused() as refusal:
         while await stuck.read() is not grpc.aio.EOF:
             pass
-    assert told.reason == "BACKUP_NOT_READ"
+    assert refusal.reason == "BACKUP_NOT_READ"
 
 
 async def test_one_backup_at_a_time(tmp_path: Path) -> None:
@@ -129,13 +130,13 @@ async def test_one_backup_at_a_time(tmp_path: Path) -> None:
 
 async def test_a_backup_needs_a_quorum_and_a_state_that_can_be_trusted(api: Api) -> None:
     api.core.has_quorum = False
-    async with refused() as told:
+    async with refused() as error:
         await api.cluster.Backup(cluster_pb2.BackupRequest()).read()
-    assert told.reason == "NO_QUORUM"
+    assert error.reason == "NO_QUORUM"
     api.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
-    async with refused() as told:
+    async with refused() as error:
         await api.cluster.Backup(cluster_pb2.BackupRequest()).read()
-    assert told.reason == "NODE_DIVERGED"
+    assert error.reason == "NODE_DIVERGED"
 
 
 async def test_a_truncated_backup_is_detected(api: Api, tmp_path: Path) -> None:
@@ -143,7 +144,7 @@ async def test_a_truncated_backup_is_detected(api: Api, tmp_path: Path) -> None:
     with (tmp_path / "backup").open("wb") as opened:
         pieces = [piece.data async for piece in api.cluster.Backup(cluster_pb2.BackupRequest())]
         opened.write(b"".join(pieces[:-1]))
-    with pytest.raises(StoreCorrupt, match="cut short"):
+    with pytest.raises(StoreCorrupt, match="truncated"):
         read_backup(tmp_path / "backup")
 
 
@@ -168,13 +169,13 @@ async def test_a_verification_in_progress_is_joined(api: Api) -> None:
     before = api.core.submitted
     started = await api.cluster.StartVerification(cluster_pb2.StartVerificationRequest())
     assert (started.index, api.core.submitted) == (77, before)
-    told = await api.cluster.GetVerification(cluster_pb2.GetVerificationRequest())
-    assert (told.node, told.index, told.state) == (1, 77, cluster_pb2.VERIFICATION_STATE_RUNNING)
+    reported = await api.cluster.GetVerification(cluster_pb2.GetVerificationRequest())
+    assert (reported.node, reported.index, reported.state) == (1, 77, cluster_pb2.VERIFICATION_STATE_RUNNING)
 
 
 async def test_a_node_that_has_verified_nothing_says_so(api: Api) -> None:
-    told = await api.cluster.GetVerification(cluster_pb2.GetVerificationRequest())
-    assert told == cluster_pb2.GetVerificationResponse(node=1)
+    reported = await api.cluster.GetVerification(cluster_pb2.GetVerificationRequest())
+    assert reported == cluster_pb2.GetVerificationResponse(node=1)
 
 
 async def test_a_backup_reports_a_disk_that_is_too_full_for_the_copy(

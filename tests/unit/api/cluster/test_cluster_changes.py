@@ -1,3 +1,5 @@
+"""AddNode, RemoveNode and TransferLeadership over a real channel."""
+
 import grpc
 import pytest
 
@@ -19,8 +21,8 @@ async def test_adding_and_removing_a_node_returns_the_members(api: Api) -> None:
 
 
 async def test_leadership_is_transferred_to_a_given_node_or_to_any(api: Api) -> None:
-    answer = await api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest(to=3))
-    assert answer.leader == 1, "as this node knows"
+    response = await api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest(to=3))
+    assert response.leader == 1, "as this node knows"
     await api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest())
     assert api.core.transfers == [3, None]
 
@@ -31,18 +33,18 @@ async def test_an_invalid_node_id_is_refused(api: Api, node_id: int) -> None:
         api.cluster.AddNode(cluster_pb2.AddNodeRequest(id=node_id, address="h:1")),
         api.cluster.RemoveNode(cluster_pb2.RemoveNodeRequest(id=node_id)),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await call
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
 
 
 @pytest.mark.parametrize(
     "address", ["", "h", "h:", "h:0", "h:65536", "h:x", ":1", "h:1:2", "a b:1", "0.0.0.0:1", "[::]:1", "::1:1", "h:１"]
 )
 async def test_an_address_must_be_one_that_others_can_connect_to(api: Api, address: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.cluster.AddNode(cluster_pb2.AddNodeRequest(id=2, address=address))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "address")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "address")
 
 
 @pytest.mark.parametrize("address", ["10.0.0.2:7100", "[2001:db8::1]:7100", "node_2.example.org:65535"])
@@ -68,13 +70,13 @@ async def test_a_refusal_by_the_leader_reaches_the_caller(
         api.cluster.RemoveNode(cluster_pb2.RemoveNodeRequest(id=2)),
         api.cluster.TransferLeadership(cluster_pb2.TransferLeadershipRequest(to=2)),
     ):
-        async with refused() as told:
+        async with refused() as refusal:
             await call
-        assert (told.code, told.reason, told.message) == (code, error.reason, error.message)
+        assert (refusal.code, refusal.reason, refusal.message) == (code, error.reason, error.message)
 
 
 async def test_a_node_that_has_diverged_changes_nothing(api: Api) -> None:
     api.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
-    async with refused() as told:
+    async with refused() as error:
         await api.cluster.RemoveNode(cluster_pb2.RemoveNodeRequest(id=2))
-    assert told.reason == "NODE_DIVERGED"
+    assert error.reason == "NODE_DIVERGED"

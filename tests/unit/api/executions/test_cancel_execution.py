@@ -10,7 +10,7 @@ LINEARIZABLE = job_pb2.ReadOptions(linearizable=True)
 
 
 async def fired(api: Api) -> None:
-    """Execution 1 is PENDING."""
+    """Creates and fires a job, so that execution 1 is PENDING."""
     job = job_pb2.Job(handler="h", run_at=Timestamp(seconds=START_MS // 1000))
     await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
     api.core.fire()
@@ -32,17 +32,17 @@ async def test_an_execution_that_its_worker_dropped_is_cancelled(api: Api) -> No
     await fired(api)
     leased = api.core.lease(api.core.open_session())
     api.core.worker_response = True
-    answer = await cancel(api)
-    assert (answer.state, answer.cancel_requested) == (execution_pb2.EXECUTION_STATE_CANCELLED, False)
+    response = await cancel(api)
+    assert (response.state, response.cancel_requested) == (execution_pb2.EXECUTION_STATE_CANCELLED, False)
     assert api.core.asked == [(1, 1, leased.token)]
 
 
 async def test_an_execution_that_may_have_started_is_asked_to_stop(api: Api) -> None:
-    for answer in (False, None):
+    for response in (False, None):
         await fired(api)
         session = api.core.open_session()
         leased = api.core.lease(session)
-        api.core.worker_response = answer
+        api.core.worker_response = response
         (number,) = leased.executions
         request = execution_pb2.CancelExecutionRequest(id=number)
         asked = (await api.executions.CancelExecution(request)).execution
@@ -57,25 +57,25 @@ async def test_a_running_execution_is_asked_to_stop_and_may_still_succeed(api: A
     await fired(api)
     leased = api.core.lease(api.core.open_session())
     api.core.started(leased)
-    answer = await cancel(api)
-    assert (answer.state, answer.cancel_requested) == (execution_pb2.EXECUTION_STATE_RUNNING, True)
-    assert answer.cause == execution_pb2.EXECUTION_CAUSE_SCHEDULE
+    response = await cancel(api)
+    assert (response.state, response.cancel_requested) == (execution_pb2.EXECUTION_STATE_RUNNING, True)
+    assert response.cause == execution_pb2.EXECUTION_CAUSE_SCHEDULE
     api.core.succeed(leased)
     request = execution_pb2.GetExecutionRequest(id=1, read=LINEARIZABLE)
     ended = (await api.executions.GetExecution(request)).execution
     assert ended.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "EXECUTION_FINISHED")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "EXECUTION_FINISHED")
 
 
 async def test_bad_requests_name_their_field(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.executions.CancelExecution(execution_pb2.CancelExecutionRequest())
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
-    async with refused() as told:
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
+    async with refused() as error:
         await api.executions.CancelExecution(execution_pb2.CancelExecutionRequest(id=1, request_id=""))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "request_id")
-    async with refused() as told:
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "request_id")
+    async with refused() as error:
         await cancel(api)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")

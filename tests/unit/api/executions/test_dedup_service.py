@@ -21,7 +21,7 @@ def stub(api: Api) -> Any:
 
 
 async def run_one(api: Api) -> tuple[int, int, int]:
-    """An execution that is leased, its token and session."""
+    """Leases one execution. Returns it with its fencing token and session."""
     job = job_pb2.Job(handler="h", run_at=Timestamp(seconds=START_MS // 1000))
     await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
     api.core.fire()
@@ -41,15 +41,15 @@ async def test_a_key_is_claimed_completed_and_found_done(api: Api, stub: Any) ->
     assert (again.claimed, again.completed, again.result) == (False, True, b"r")
     assert again.index == api.core.machine.applied_index
     api.core.close_session(session)
-    async with refused() as told:
+    async with refused() as error:
         await stub.Claim(claim)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "LEASE_OVER")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "LEASE_OVER")
 
 
 async def test_only_the_owner_of_a_key_can_complete_it(stub: Any) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await stub.Complete(dedup_pb2.CompleteRequest(key="never claimed", token=7))
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "KEY_NOT_OWNED")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "KEY_NOT_OWNED")
 
 
 @pytest.mark.parametrize(
@@ -67,9 +67,9 @@ async def test_only_the_owner_of_a_key_can_complete_it(stub: Any) -> None:
 )
 async def test_an_invalid_claim_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
     values = {"key": "k", "execution_id": 1, "token": 1, **fields}
-    async with refused() as told:
+    async with refused() as error:
         await stub.Claim(dedup_pb2.ClaimRequest(**values))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 async def test_an_invalid_completion_is_refused(stub: Any) -> None:
@@ -78,16 +78,16 @@ async def test_an_invalid_completion_is_refused(stub: Any) -> None:
         ({"key": "k"}, "token"),
         ({"key": "k", "token": 1, "result": bytes(64 * 1024 + 1)}, "result"),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await stub.Complete(dedup_pb2.CompleteRequest(**fields))
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 @pytest.mark.parametrize("count", [0, 251])
 async def test_a_bulk_call_has_a_bounded_number_of_requests(stub: Any, count: int) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await stub.BulkChangeKeys(dedup_pb2.BulkChangeKeysRequest(claims=[dedup_pb2.ClaimRequest()] * count))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "claims")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "claims")
 
 
 @pytest.mark.parametrize(("level", "knows_bulk"), [(2, True), (1, True), (1, False)])
@@ -102,7 +102,7 @@ async def test_concurrent_requests_each_get_their_own_response(
     async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
         execution, token, _ = await run_one(api)
         await client.claim_key("a", execution_id=execution, token=token)
-        answers = await asyncio.gather(
+        responses = await asyncio.gather(
             client.claim_key("\n", execution_id=execution, token=token),
             client.complete_key("", token=token),
             client.claim_key("b", execution_id=execution, token=token),
@@ -111,7 +111,7 @@ async def test_concurrent_requests_each_get_their_own_response(
             client.complete_key("d", token=token),
             return_exceptions=True,
         )
-        assert [*map(type, answers)] == [InvalidField, InvalidField, KeyClaim, type(None), LeaseOver, KeyNotOwned]
+        assert [*map(type, responses)] == [InvalidField, InvalidField, KeyClaim, type(None), LeaseOver, KeyNotOwned]
         again = await asyncio.gather(*(client.claim_key(key, execution_id=execution, token=token) for key in "ab"))
         assert [(one.claimed, one.completed, one.result) for one in again] == [(False, True, b"r"), (True, False, b"")]
 
@@ -126,5 +126,5 @@ async def test_concurrent_handlers_share_few_log_entries(api: Api, sdk: Client, 
         await sdk.complete_key(key, token=token, result=result)
 
     await asyncio.gather(*(handle(str(number)) for number in range(count)))
-    # Four, unless a slow machine makes the client repeat a call.
+    # Normally four entries, or more if a slow machine makes the client retry a call.
     assert api.core.machine.applied_index - before <= 8

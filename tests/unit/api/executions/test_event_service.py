@@ -1,4 +1,4 @@
-"""WatchEvents, read through the SDK: positions, slow readers, and nodes that go away."""
+"""WatchEvents through the SDK: positions, slow readers, and nodes that stop."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -75,7 +75,7 @@ async def test_a_broken_stream_resumes_even_if_its_job_name_is_gone(api: Api, cl
     async with AsyncExitStack() as other_node:
         other = await other_node.enter_async_context(another_node(api.core))
         async with Client([other.address, api.address]) as reader:
-            # Calls go to the nodes in turn, so each node has a stream.
+            # The client uses the nodes round-robin, so each node gets a stream.
             streams = [reader.watch(jobs=["report"], types=[EventType.JOB_DELETED]) for _ in range(2)]
             for stream in streams:
                 await anext(stream)
@@ -89,7 +89,7 @@ async def test_a_broken_stream_resumes_without_loss_or_duplicates(api: Api) -> N
     servers = [ApiServer(api.core, listen="127.0.0.1:0") for _ in range(2)]
     addresses = [f"127.0.0.1:{await server.start()}" for server in servers]
     async with Client([*addresses, api.address]) as client:
-        # Calls go to the nodes in turn, so each node has a stream.
+        # The client uses the nodes round-robin, so each node gets a stream.
         readers = [client.watch(after_index=0) for _ in range(3)]
         for job in (1, 2, 3):
             create(api)

@@ -24,7 +24,7 @@ async def create_one_offs(api: Api, count: int, **fields: object) -> list[int]:
 
 
 def run_occurrences(api: Api, count: int) -> int:
-    """The next `count` minutes, each occurrence run at once. Returns the session that ran them."""
+    """Advances `count` minutes, and runs each occurrence at once. Returns the session that ran them."""
     session = api.core.open_session("w-history")
     for _ in range(count):
         api.core.now_ms += MINUTE_MS
@@ -35,7 +35,7 @@ def run_occurrences(api: Api, count: int) -> int:
 
 
 def die(api: Api) -> list[int]:
-    """All that is due fails for good."""
+    """Turns everything that is due into dead letters."""
     api.core.now_ms += 1_000
     api.core.fire()
     leased = api.core.lease(api.core.open_session("w-dead"))
@@ -67,7 +67,7 @@ async def test_an_execution_reports_its_whole_lifecycle(api: Api) -> None:
     assert execution.token
     assert not execution.HasField("retry_time")
     read = await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=execution.id))
-    # Only here are its attempts told.
+    # Only GetExecution returns the attempts.
     assert [attempt.number for attempt in read.execution.attempts] == [1]
     read.execution.ClearField("attempts")
     assert read.execution == execution
@@ -166,16 +166,16 @@ async def test_a_discarded_dead_letter_is_listed_no_more(api: Api) -> None:
 async def test_only_a_dead_letter_can_be_replayed(api: Api) -> None:
     await create_one_offs(api, 1)
     api.core.fire()
-    async with refused() as told:
+    async with refused() as error:
         await api.executions.ReplayDeadLetters(execution_pb2.ReplayDeadLettersRequest(execution_ids=[1]))
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "NOT_DEAD_LETTER")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "NOT_DEAD_LETTER")
 
 
 @pytest.mark.parametrize("count", [0, 1_001])
 async def test_a_replay_of_none_or_too_many_is_refused(api: Api, count: int) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.executions.ReplayDeadLetters(execution_pb2.ReplayDeadLettersRequest(execution_ids=[1] * count))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "execution_ids")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "execution_ids")
 
 
 async def test_occurrences_that_were_skipped_are_listed_with_the_reason(api: Api) -> None:
@@ -214,16 +214,16 @@ async def test_skipped_occurrences_are_paged_oldest_first(api: Api) -> None:
 
 
 async def test_unknown_executions_and_jobs_are_not_found(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=5))
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")
     for call, request in (
         (api.executions.ListExecutions, execution_pb2.ListExecutionsRequest(job_id=5)),
         (api.executions.ListSkippedOccurrences, execution_pb2.ListSkippedOccurrencesRequest(job_id=5)),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await call(request)
-        assert (told.code, told.reason, told.field) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND", "job_id")
+        assert (error.code, error.reason, error.field) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND", "job_id")
 
 
 async def test_ids_tokens_and_namespaces_are_checked(api: Api) -> None:
@@ -241,20 +241,20 @@ async def test_ids_tokens_and_namespaces_are_checked(api: Api) -> None:
             "request_id",
         ),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await call(request)
-        assert told.field == field
+        assert error.field == field
 
 
 async def test_a_token_of_one_job_is_refused_for_another(api: Api) -> None:
     first, second = await create_interval(api), await create_interval(api)
     run_occurrences(api, 3)
     page = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=first, page_size=1))
-    async with refused() as told:
+    async with refused() as error:
         await api.executions.ListExecutions(
             execution_pb2.ListExecutionsRequest(job_id=second, page_token=page.next_page_token)
         )
-    assert told.field == "page_token"
+    assert error.field == "page_token"
 
 
 async def test_a_missing_dead_letter_is_reported_by_its_position_in_the_request(api: Api) -> None:
@@ -262,7 +262,7 @@ async def test_a_missing_dead_letter_is_reported_by_its_position_in_the_request(
     dead = die(api)
     async with Client([api.address]) as client:
         for call in (client.replay, client.discard):
-            with pytest.raises(ExecutionNotFound) as told:
+            with pytest.raises(ExecutionNotFound) as error:
                 await call([*dead, 10 * BATCH_REPLAYS])
-            assert told.value.field == f"execution_ids[{len(dead)}]"
-            assert str(told.value).startswith(told.value.field)
+            assert error.value.field == f"execution_ids[{len(dead)}]"
+            assert str(error.value).startswith(error.value.field)

@@ -1,4 +1,4 @@
-"""Occurrences over a real channel: the settings that decide which run, and the record of what happened to each."""
+"""Occurrences over a real channel: the settings that decide which of them run, and the history of their outcomes."""
 
 import grpc
 from google.protobuf.duration_pb2 import Duration
@@ -26,7 +26,7 @@ def pass_minutes(api: Api, count: int) -> None:
 
 
 async def occurrences(api: Api, request: execution_pb2.ListOccurrencesRequest) -> list[tuple[int, str]]:
-    """(minute, outcome) over all pages."""
+    """Returns (minute, outcome) for the occurrences on all pages."""
     found = []
     while True:
         page = await api.executions.ListOccurrences(request)
@@ -101,6 +101,6 @@ async def test_invalid_occurrence_requests_name_their_field(api: Api) -> None:
             "page_token",
         ),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await api.executions.ListOccurrences(request)
-        assert (told.code, told.field) == (code, field)
+        assert (error.code, error.field) == (code, field)

@@ -18,19 +18,19 @@ def one_off(**retry: Any) -> job_pb2.Job:
 
 
 async def create(api: Api, **retry: Any) -> job_pb2.Job:
-    answer: job_pb2.CreateJobResponse = await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=one_off(**retry)))
-    return answer.job
+    response: job_pb2.CreateJobResponse = await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=one_off(**retry)))
+    return response.job
 
 
 async def get(api: Api, execution: int) -> execution_pb2.Execution:
     api.core.machine.commit()
     request = execution_pb2.GetExecutionRequest(id=execution)
-    answer: execution_pb2.GetExecutionResponse = await api.executions.GetExecution(request)
-    return answer.execution
+    response: execution_pb2.GetExecutionResponse = await api.executions.GetExecution(request)
+    return response.execution
 
 
 def fail(api: Api, **says: Any) -> None:
-    """Everything that is due is leased and ends so."""
+    """Leases everything that is due, and reports the given failure for it."""
     api.core.fire()
     leased = api.core.lease(api.core.open_session())
     failures = [
@@ -59,8 +59,8 @@ async def test_a_policy_is_kept_and_shown_in_full(api: Api) -> None:
 async def test_the_default_backoff_may_be_named_or_not(api: Api) -> None:
     for backoff in (job_pb2.BACKOFF_EXPONENTIAL, job_pb2.BACKOFF_UNSPECIFIED):
         request = job_pb2.CreateJobRequest(job=one_off(backoff=backoff), request_id="same")
-        answer = await api.jobs.CreateJob(request)
-    assert answer.existed
+        response = await api.jobs.CreateJob(request)
+    assert response.existed
 
 
 @pytest.mark.parametrize(
@@ -76,9 +76,9 @@ async def test_the_default_backoff_may_be_named_or_not(api: Api) -> None:
     ],
 )
 async def test_an_invalid_policy_is_refused(api: Api, retry: dict[str, Any], field: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, **retry)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 async def test_an_execution_lists_its_attempts(api: Api) -> None:
@@ -102,8 +102,8 @@ async def test_an_execution_lists_its_attempts(api: Api) -> None:
         (2, execution_pb2.ATTEMPT_OUTCOME_SUCCEEDED, "w-2", "", ""),
     ]
     assert done.attempts[0].lease_time == Timestamp(seconds=START_MS // 1000)
-    # The worker has reported an end that was still to come.
+    # The worker has reported an end time that is in the future.
     assert done.attempts[0].end_time == Timestamp(seconds=START_MS // 1000)
-    # Lists stay short.
+    # Lists omit the attempts, to stay small.
     listed = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=1))
     assert not listed.executions[0].attempts

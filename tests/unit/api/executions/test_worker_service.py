@@ -1,4 +1,4 @@
-"""How a worker's stream begins and is refused, over a real channel."""
+"""How a worker's stream is opened or refused, over a real channel."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -21,7 +21,7 @@ from tests.waiting import DEADLINE_S
 
 @asynccontextmanager
 async def worker_stub(open_files: int = 1_024) -> AsyncIterator[Any]:
-    """Connected to a new service."""
+    """Provides a stub that is connected to a new WorkerService."""
     server = grpc.aio.server(interceptors=[CallInterceptor()])
     service = WorkerService(LoopOnlyCore(), WorkerHub(), SETTINGS, open_files)
     worker_pb2_grpc.add_WorkerServiceServicer_to_server(service, server)
@@ -40,20 +40,20 @@ async def read_to_end(call: Any) -> None:
 
 
 async def test_a_late_hello_gets_a_retryable_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    """While commits are slow, its stream waits until it has opened its session at another node."""
+    """A hello can be late because, while commits are slow, the worker is still opening its session at another node."""
     monkeypatch.setattr(worker_service, "HELLO_TIMEOUT_S", 0.05)
     async with worker_stub() as stub:
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await stub.Connect().read()
     error = from_rpc(refused.value)
     assert error.reason == "HELLO_TIMEOUT"
-    # That is what a worker ends for.
+    # A protocol violation would make the worker exit.
     assert not isinstance(error, InvalidField)
 
 
 async def test_a_worker_that_is_refused_during_the_welcome_receives_the_error() -> None:
     async with worker_stub() as stub:
-        # One in fifteen met the moment.
+        # Repeat, because only about one attempt in fifteen hits the race.
         for _ in range(100):
             call = stub.Connect()
             await call.write(hello())

@@ -1,4 +1,4 @@
-"""Asks why, and checks what holds for every answer."""
+"""Helpers that call Explain, and check the properties that every explanation must have."""
 
 import shlex
 from typing import Any
@@ -10,11 +10,13 @@ from raftsched.client import Explanation
 from tests.unit.api.harness import Harness
 
 
-def checked(answer: Explanation, reasons: str, *words: str) -> Explanation:
-    """The answer has exactly these reasons, its first sentence has these words, and its commands exist."""
-    assert [one.reason for one in (answer, *answer.also)] == reasons.split(), answer
-    assert [word for word in words if word not in answer.summary] == [], answer.summary
-    for one in (answer, *answer.also):
+def checked(explanation: Explanation, reasons: str, *words: str) -> Explanation:
+    """Asserts that the result has exactly these reasons, that its summary has these words, and that its
+    commands exist.
+    """
+    assert [one.reason for one in (explanation, *explanation.also)] == reasons.split(), explanation
+    assert [word for word in words if word not in explanation.summary] == [], explanation.summary
+    for one in (explanation, *explanation.also):
         command: click.Command = main
         arguments = shlex.split(one.command)[1:]
         while isinstance(command, click.Group) and arguments and arguments[0] in command.commands:
@@ -22,7 +24,7 @@ def checked(answer: Explanation, reasons: str, *words: str) -> Explanation:
         if one.command:
             assert command is not main, one.command
             command.make_context("raftsched", arguments, **main.context_settings)
-    return answer
+    return explanation
 
 
 async def why(harness: Harness, job: int | str, reasons: str, *words: str, **asked: Any) -> Explanation:

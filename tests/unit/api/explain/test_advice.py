@@ -1,4 +1,4 @@
-"""The cause is true, and the advised command works, also after deployments, deletions and retention."""
+"""`why` gives the true cause and a command that works, also after applies, deletions and retention."""
 
 from datetime import timedelta
 
@@ -24,8 +24,8 @@ async def test_no_replay_is_advised_that_a_cancelled_job_would_refuse(harness: H
     old, new = [await harness.create(cron=HOURLY) for _ in range(2)]
     lost, dead = await dead_letter(harness, old), await dead_letter(harness, new)
     await harness.client.cancel(old)
-    answers = [checked(await harness.client.explain_execution(one), "FAILED") for one in (lost, dead)]
-    assert [answer.command for answer in answers] == [
+    explanations = [checked(await harness.client.explain_execution(one), "FAILED") for one in (lost, dead)]
+    assert [explanation.command for explanation in explanations] == [
         f"raftsched dead-letter discard {lost}",
         f"raftsched dead-letter replay --like {dead} --job {new}",
     ]
@@ -60,7 +60,7 @@ async def test_a_downstream_is_not_promised_an_impossible_replay(harness: Harnes
     harness.core.fail(leased := harness.lease_after(seconds=0))
     assert "successful replay" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
     await harness.client.discard(list(leased.executions))
-    assert "cannot bring it back" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
+    assert "cannot be replayed" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
     await harness.client.delete(upstream)
     await harness.core.apply_nothing()
     assert (await why(harness, downstream, "UPSTREAM_FAILED")).command == f"raftsched audit --job {upstream}"
@@ -86,10 +86,10 @@ async def test_a_downstream_without_further_ticks_does_not_blame_its_rule(harnes
     upstream = await harness.create(cron=HOURLY)
     downstream = await harness.create(depends_on=[upstream], rule=DependencyRule.ALL_DONE)
     await harness.client.cancel(upstream)
-    answer = await why(
+    explanation = await why(
         harness, downstream, "UPSTREAM_FAILED", f"no further tick because job {upstream} will not run again"
     )
-    assert answer.command == f"raftsched why {upstream}"
+    assert explanation.command == f"raftsched why {upstream}"
 
 
 async def test_no_trigger_is_advised_that_the_run_of_a_pruned_predecessor_forbids(api: Api, harness: Harness) -> None:
@@ -109,11 +109,11 @@ async def test_a_cancelled_replay_is_not_promised_to_revive_a_downstream(harness
     (replay,) = await harness.client.replay(list(leased.executions))
     assert "successful replay" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
     await harness.client.cancel_execution(replay)
-    assert "cannot bring it back" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
+    assert "cannot be replayed" in (await why(harness, downstream, "UPSTREAM_FAILED")).remedy
 
 
 @pytest.mark.parametrize(
-    ("rule", "remedy", "place"), [("ANY_SUCCESS", "successful replay", 1), ("ALL_SUCCESS", "cannot bring it back", 0)]
+    ("rule", "remedy", "place"), [("ANY_SUCCESS", "successful replay", 1), ("ALL_SUCCESS", "cannot be replayed", 0)]
 )
 async def test_the_rule_decides_whether_one_replay_is_enough(
     harness: Harness, rule: str, remedy: str, place: int
@@ -123,9 +123,9 @@ async def test_the_rule_decides_whether_one_replay_is_enough(
     )
     harness.core.fail(leased := harness.lease_after(seconds=0))
     await harness.client.discard([leased.executions[0]])
-    answer = await why(harness, downstream, "UPSTREAM_FAILED")
-    assert remedy in answer.remedy
-    assert answer.command == f"raftsched why --execution {leased.executions[place]}"
+    explanation = await why(harness, downstream, "UPSTREAM_FAILED")
+    assert remedy in explanation.remedy
+    assert explanation.command == f"raftsched why --execution {leased.executions[place]}"
 
 
 async def test_no_replay_is_promised_to_suffice_while_another_upstream_cannot_run(harness: Harness) -> None:
@@ -133,8 +133,11 @@ async def test_no_replay_is_promised_to_suffice_while_another_upstream_cannot_ru
     unmet = await harness.create(depends_on=[first])
     join = await harness.create(depends_on=[dead, unmet])
     harness.core.fail(harness.lease_after(seconds=0))
-    answer = await why(harness, join, "UPSTREAM_FAILED")
-    assert (answer.remedy, answer.command) == ("Find out why the upstream did not run.", f"raftsched why {unmet}")
+    explanation = await why(harness, join, "UPSTREAM_FAILED")
+    assert (explanation.remedy, explanation.command) == (
+        "Find out why the upstream did not run.",
+        f"raftsched why {unmet}",
+    )
 
 
 async def test_a_skip_is_not_blamed_under_none_failed(harness: Harness) -> None:
@@ -159,9 +162,9 @@ async def test_a_step_is_resumed_in_the_way_that_it_was_paused(harness: Harness)
 async def test_no_trigger_of_one_root_is_advised_that_would_leave_the_join_out(harness: Harness) -> None:
     roots = [Node(name, JobSpec("h", cron=HOURLY)) for name in "ab"]
     flow = await harness.client.create_workflow([*roots, Node("join", JobSpec("h"), depends_on=["a", "b"])])
-    answer = await why(harness, flow.id, "NOT_DUE NO_WORKER")
-    assert answer.remedy.startswith("Trigger its workflow")
-    assert answer.command == f"raftsched workflow get {flow.id}"
+    explanation = await why(harness, flow.id, "NOT_DUE NO_WORKER")
+    assert explanation.remedy.startswith("Trigger its workflow")
+    assert explanation.command == f"raftsched workflow get {flow.id}"
 
 
 async def test_a_skipped_trigger_does_not_hide_the_rest_of_a_pause(harness: Harness) -> None:
@@ -228,5 +231,5 @@ async def test_no_backfill_is_advised_while_the_calendar_of_an_ended_job_is_gone
     with pytest.raises(InvalidField, match="no calendar"):
         await harness.client.create_backfill(job, start - hour, start + 2 * hour)
     await harness.client.put_calendar(holidays)
-    assert await remedies() == {"A backfill runs past ticks."}
+    assert await remedies() == {"Start a backfill to run the missed ticks."}
     await harness.client.create_backfill(job, start - hour, start + 2 * hour)

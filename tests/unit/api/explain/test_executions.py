@@ -1,4 +1,4 @@
-"""Provokes each reason for which an execution waits or has ended, and asks about its job, itself and its queue."""
+"""Produces each reason for which an execution waits or has ended, and checks `why` for it, its job and its queue."""
 
 from datetime import timedelta
 
@@ -12,11 +12,11 @@ from tests.unit.api.harness import Harness
 
 
 async def waits(harness: Harness, job: int, reasons: str, *words: str) -> Explanation:
-    answer = await why(harness, job, reasons, *words)
-    assert answer.remedy
-    assert await harness.client.explain_execution(answer.execution_id) == answer
-    assert (await harness.client.explain_queue("default")).reason == answer.reason
-    return answer
+    explanation = await why(harness, job, reasons, *words)
+    assert explanation.remedy
+    assert await harness.client.explain_execution(explanation.execution_id) == explanation
+    assert (await harness.client.explain_queue("default")).reason == explanation.reason
+    return explanation
 
 
 def open_with(harness: Harness, handler: str) -> int:
@@ -55,10 +55,10 @@ async def test_a_full_limit_names_the_executions_that_fill_it(harness: Harness, 
     *blockers, job = [await harness.ready(tenant="acme", name=one) for one in "abc"]
     queues = ("other", "default")
     harness.core.lease(harness.core.open_session(queues=queues), queues)
-    answer = await waits(
+    explanation = await waits(
         harness, job, "LIMIT_FULL", f"{scope} {name} is full: 2 of 2, held by job 2 (a) and job 3 (b)."
     )
-    assert answer.blocking_job_ids == answer.blocking_execution_ids == tuple(blockers)
+    assert explanation.blocking_job_ids == explanation.blocking_execution_ids == tuple(blockers)
 
 
 async def test_a_rate_limit_throttles_until_it_refills(harness: Harness) -> None:
@@ -73,8 +73,8 @@ async def test_a_rate_limit_throttles_until_it_refills(harness: Harness) -> None
 async def test_a_taken_key_names_the_execution_that_uses_it(harness: Harness) -> None:
     _, job = [await harness.ready(concurrency_key="db", concurrency_limit=1) for _ in range(2)]
     harness.lease_after()
-    answer = await waits(harness, job, "CONCURRENCY_KEY_TAKEN", "key db", "held by job 1")
-    assert answer.command == "raftsched why --execution 1"
+    explanation = await waits(harness, job, "CONCURRENCY_KEY_TAKEN", "key db", "held by job 1")
+    assert explanation.command == "raftsched why --execution 1"
 
 
 async def test_higher_priorities_count_only_if_they_compete(harness: Harness) -> None:
@@ -104,12 +104,12 @@ async def test_a_failure_shows_its_error_and_the_next_step(harness: Harness) -> 
         token, wait_ms = harness.lease_after(seconds=3).token, 0 if reason == "FAILED" else 3_000
         failure = {"token": token, "execution": 1, "error": error, "error_classes": ["OSError"], **fields}
         harness.core.apply(Command(fail={"failures": [{**failure, "retry_after_ms": wait_ms}]}))
-        answer = await why(harness, job, reason)
-        assert answer.until == (harness.now + timedelta(seconds=3) if wait_ms else None)
-        assert (answer.command == "raftsched execution retry 1") == bool(wait_ms)
-    assert answer.summary.endswith("after 2 attempts: OSError: no route.")
-    assert (answer.error, answer.error_class) == (error, "OSError")
-    assert answer.command == "raftsched dead-letter replay --like 1"
+        explanation = await why(harness, job, reason)
+        assert explanation.until == (harness.now + timedelta(seconds=3) if wait_ms else None)
+        assert (explanation.command == "raftsched execution retry 1") == bool(wait_ms)
+    assert explanation.summary.endswith("after 2 attempts: OSError: no route.")
+    assert (explanation.error, explanation.error_class) == (error, "OSError")
+    assert explanation.command == "raftsched dead-letter replay --like 1"
     await harness.client.replay([1])
     assert (await harness.client.explain_execution(1)).remedy == "It was replayed as execution 2."
     await harness.client.cancel_execution(2)

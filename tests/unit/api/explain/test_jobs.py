@@ -1,4 +1,4 @@
-"""Provokes each reason for which a job does not fire, now or on a given day."""
+"""Produces each reason for which a job does not fire, now or on a given day, and checks `why`."""
 
 from datetime import date, timedelta
 
@@ -20,11 +20,11 @@ def _worker(harness: Harness) -> None:
 
 async def test_a_job_waits_for_its_time_its_jitter_and_the_fire_backlog(harness: Harness) -> None:
     job = await harness.create(cron=DAILY, jitter=timedelta(hours=1), max_runs=1)
-    answer = await why(harness, job, "NOT_DUE", "Sat 2027-01-16 08:")
+    explanation = await why(harness, job, "NOT_DUE", "Sat 2027-01-16 08:")
     await why(harness, job, "NOT_DUE", when="tomorrow")
     await why(harness, job, "COMPLETED", "only 1 run left", when="2027-01-17")
     harness.advance(days=1)
-    assert (await why(harness, job, "JITTER")).until == answer.until
+    assert (await why(harness, job, "JITTER")).until == explanation.until
     harness.advance(hours=1)
     await why(harness, job, "FIRE_BACKLOG")
     harness.core.succeed(harness.lease_after())
@@ -67,8 +67,8 @@ async def test_a_failure_of_last_night_is_still_reported(harness: Harness, monke
     for _ in range(3):
         harness.core.succeed(harness.lease_after(hours=1))
     await why(harness, job, "NOT_DUE SUCCEEDED FAILED")
-    answer = await why(harness, job, "FAILED SUCCEEDED NOT_DUE", when="today")
-    assert "2 earlier runs likewise" in answer.also[0].summary
+    explanation = await why(harness, job, "FAILED SUCCEEDED NOT_DUE", when="today")
+    assert "2 earlier runs likewise" in explanation.also[0].summary
     await why(harness, job, "SUCCEEDED", "Execution 3", when=harness.now - timedelta(hours=1))
     await why(harness, job, "NOT_SCHEDULED", "every 1h", when=harness.now - timedelta(minutes=30))
     monkeypatch.setattr(periods, "MAX_OCCURRENCES", 2)
@@ -81,7 +81,7 @@ async def test_a_job_that_paused_itself_shows_the_failure(harness: Harness) -> N
     await why(harness, job, "JOB_PAUSED FAILED", "was paused on", "dead letters")
 
 
-@pytest.mark.parametrize(("policy", "words"), [("SKIP", "skipped its run"), ("QUEUE", "holds back its run")])
+@pytest.mark.parametrize(("policy", "words"), [("SKIP", "skipped its run"), ("QUEUE", "defers its run")])
 async def test_an_overlap_names_the_unfinished_run(harness: Harness, policy: str, words: str) -> None:
     job = await harness.create(cron=MINUTELY, overlap=policy)
     harness.lease_after(minutes=1)
@@ -97,8 +97,8 @@ async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(harne
     harness.core.succeed(harness.lease_after(days=3))
     await why(harness, skipping, "MISSED", "2 runs", when="sunday")
     await why(harness, paced, "CATCHING_UP SUCCEEDED", "in 1h")
-    answer = await harness.client.explain(awaiting_ticks)
-    assert "AWAITING_TICKS" in [one.reason for one in (answer, *answer.also)]
+    explanation = await harness.client.explain(awaiting_ticks)
+    assert "AWAITING_TICKS" in [one.reason for one in (explanation, *explanation.also)]
 
 
 @pytest.mark.parametrize(
@@ -141,8 +141,10 @@ async def test_a_dependent_job_names_the_upstream_that_it_waits_for(harness: Har
     await why(harness, job, "UPSTREAM_UNFINISHED", "waits for job 2 (load) to finish")
     assert (await harness.client.explain(job, when="today")).blocking_job_ids == (bad,)
     harness.core.fail(harness.core.lease(1))
-    answer = await why(harness, job, "UPSTREAM_FAILED" + " UPSTREAM_UNFINISHED" * bool(cron), "job 2 (load) failed")
-    assert answer.command == "raftsched why --execution 2"
+    explanation = await why(
+        harness, job, "UPSTREAM_FAILED" + " UPSTREAM_UNFINISHED" * bool(cron), "job 2 (load) failed"
+    )
+    assert explanation.command == "raftsched why --execution 2"
     assert (await harness.client.explain(job, when="today")).reason == "UPSTREAM_FAILED"
     if cron:
         await why(harness, job, "NO_RECORD", "runs only after", when="yesterday")
@@ -157,7 +159,7 @@ async def test_a_limit_is_the_cause_for_due_work_that_has_not_fired(harness: Har
     job = await harness.create()
     harness.advance(seconds=5)
     assert not (await why(harness, job, "LIMIT_FULL FIRE_BACKLOG")).also[0].remedy
-    assert "its turn to fire" in (await why(harness, retrying, "BACKOFF LIMIT_FULL")).remedy
+    assert "to be fired" in (await why(harness, retrying, "BACKOFF LIMIT_FULL")).remedy
 
 
 async def test_unfired_jobs_may_be_ahead_by_their_priority_too(harness: Harness) -> None:
@@ -200,8 +202,8 @@ async def test_the_downstreams_of_a_completed_root_name_it(harness: Harness) -> 
         leased = harness.core.lease(1)
     harness.core.machine.commit()
     for job in (middle, last):
-        answer = await harness.client.explain(job)
-        assert (answer.blocking_job_ids, "no further run because job 1 is complete" in answer.summary) == (
+        explanation = await harness.client.explain(job)
+        assert (explanation.blocking_job_ids, "no further run because job 1 is complete" in explanation.summary) == (
             (root,),
             True,
         )

@@ -1,4 +1,4 @@
-"""Explain adds the troubles of the cluster, and refuses bad questions."""
+"""Explain adds cluster-wide causes, and refuses invalid requests."""
 
 import re
 from dataclasses import replace
@@ -22,7 +22,7 @@ async def test_a_node_without_a_quorum_explains_from_its_local_state(harness: Ha
     harness.core.has_quorum = harness.core.is_cut_off = False
     await why(harness, job, "NO_QUORUM WORKERS_BUSY")
     await why(harness, failed, "FAILED NO_QUORUM", when="today")
-    await why(harness, "unheard-of", "NO_QUORUM")
+    await why(harness, "no-such-job", "NO_QUORUM")
 
 
 async def test_full_disks_stop_only_new_work(harness: Harness) -> None:
@@ -64,9 +64,9 @@ async def test_invalid_requests_are_refused(harness: Harness, api: Api) -> None:
     await why(harness, job, "NOT_DUE", when="9998-12-31")
     await why(harness, job, "NOT_CREATED_YET NOT_SCHEDULED", when=datetime(1970, 1, 1, tzinfo=UTC))
     for fields, field in (({}, "job_id"), ({"queue": "default", "day": "today"}, "day")):
-        async with refused() as told:
+        async with refused() as refusal:
             await explain_pb2_grpc.ExplainServiceStub(api.channel).Explain(explain_pb2.ExplainRequest(**fields))
-        assert told.field == field
+        assert refusal.field == field
 
 
 def test_every_reason_is_in_the_client_the_manual_and_a_test() -> None:

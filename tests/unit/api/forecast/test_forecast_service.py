@@ -1,4 +1,4 @@
-"""ForecastService and marked previews, through the client."""
+"""ForecastService and annotated previews, through the client."""
 
 from datetime import UTC, date, datetime, timedelta
 

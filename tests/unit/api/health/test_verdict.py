@@ -1,4 +1,4 @@
-"""The verdict on the cluster's health, through the client."""
+"""The cluster's health report, through the client."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -61,7 +61,7 @@ async def test_a_failing_step_is_named_with_its_first_failure_among_other_failur
     assert (step.workflow_name, step.step, step.execution_id) == ("daily-import", "prices", second.executions[0])
     assert alike.summary == "5 jobs of the handler f have failed."
     assert rest.summary == "There are 3 more jobs or handlers that fail."
-    assert dead.summary == "33 runs failed for good, and are dead letters."
+    assert dead.summary == "33 runs failed permanently, and are dead letters."
 
 
 async def test_similar_recurring_jobs_are_reported_as_failing_since_an_early_run(harness: Harness) -> None:
@@ -81,7 +81,7 @@ async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(harn
     harness.core.fail(dead)
     assert await summaries(harness, "FAILING") == ["The job nightly has failed."]
     harness.core.succeed(harness.lease_after(hours=1))
-    assert await summaries(harness) == ["1 run failed for good, and is a dead letter."]
+    assert await summaries(harness) == ["1 run failed permanently, and is a dead letter."]
     await harness.client.discard(list(dead.executions))
     assert await problems(harness) == []
 
@@ -185,8 +185,8 @@ async def test_a_rule_shows_its_newest_alert_and_their_number(harness: Harness) 
 
 async def test_an_alarm_is_named_once(harness: Harness) -> None:
     await harness.create(delay=HOUR)
-    harness.core.full_disk = DiskView(room=1 << 20, reserve=1 << 30)
-    assert (await summaries(harness))[0].startswith("The disk of node 1 has room for 1 MiB")
+    harness.core.full_disk = DiskView(available_bytes=1 << 20, reserve_bytes=1 << 30)
+    assert (await summaries(harness))[0].startswith("The disk of node 1 has 1 MiB available")
     alarm = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=1, message="Recorded.")
     report = alerting_pb2.ReportAlerts(seen_index=harness.core.machine.applied_index, seen_term=1, raised=[alarm])
     harness.core.apply(Command(report_alerts=report))
@@ -196,7 +196,7 @@ async def test_an_alarm_is_named_once(harness: Harness) -> None:
 async def test_a_node_that_is_not_serving_reports_only_node_problems(harness: Harness) -> None:
     await harness.ready()
     harness.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
-    assert await summaries(harness) == ["Node 1 has damaged data."]
+    assert await summaries(harness) == ["Node 1 has corrupt data."]
 
 
 async def test_disconnected_silent_or_lagging_members_are_problems(harness: Harness) -> None:

@@ -1,4 +1,4 @@
-"""The forms in which a caller can say when a job runs."""
+"""The ways in which a caller can specify when a job runs."""
 
 from datetime import timedelta
 

@@ -1,4 +1,4 @@
-"""Checks that an update keeps the parts that it does not name, on nodes of any release."""
+"""Checks that an update keeps the subfields that it does not name. Works against nodes of any release."""
 
 import asyncio
 from dataclasses import replace
@@ -10,7 +10,7 @@ from raftsched.client import Calendar, CalendarUse, Client, FoldPolicy, GapPolic
 START, END = datetime(2080, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
 
 HOUR = timedelta(hours=1)
-# The first and the second value of each part of a cron schedule.
+# The original and the updated value for each subfield of a cron schedule.
 PARTS: dict[str, tuple[Any, Any]] = {
     "cron": ("0 9 * * *", "0 10 * * *"),
     "time_zone": ("Europe/Berlin", "Asia/Tokyo"),

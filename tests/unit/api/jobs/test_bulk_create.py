@@ -1,4 +1,4 @@
-"""Creates that come in one message: each is answered as if it had come alone."""
+"""BulkCreateJobs: each request in the message gets the same outcome as a separate call would."""
 
 import grpc
 import pytest
@@ -16,12 +16,12 @@ def asked(request_id: str | None = None, **fields: object) -> job_pb2.CreateJobR
 
 
 async def create(api: Api, *requests: job_pb2.CreateJobRequest) -> list[job_pb2.CreateOutcome]:
-    answer = await api.jobs.BulkCreateJobs(job_pb2.BulkCreateJobsRequest(requests=requests))
-    return list(answer.outcomes)
+    response = await api.jobs.BulkCreateJobs(job_pb2.BulkCreateJobsRequest(requests=requests))
+    return list(response.outcomes)
 
 
 def refusal(outcome: job_pb2.CreateOutcome) -> tuple[str, str]:
-    """Reason and field of an error."""
+    """Returns the reason and field of an error."""
     assert outcome.WhichOneof("outcome") == "error"
     info, bad_request = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
     assert outcome.error.details[0].Unpack(info)
@@ -67,17 +67,17 @@ async def test_one_failed_request_does_not_affect_the_others(api: Api) -> None:
 async def test_an_error_equals_that_of_a_single_call(api: Api) -> None:
     request = asked(name="x" * 201)
     (outcome,) = await create(api, request)
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(request)
-    assert refusal(outcome) == (told.reason, told.field)
-    assert (outcome.error.code, outcome.error.message) == (told.code.value[0], told.message)
+    assert refusal(outcome) == (error.reason, error.field)
+    assert (outcome.error.code, outcome.error.message) == (error.code.value[0], error.message)
 
 
 async def test_refused_requests_are_in_the_access_log(api: Api, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "raftsched.access")
     await create(api, asked(name="a"), asked(name="a"), asked(handler="no spaces please"))
-    told = [(record.reason, record.field) for record in caplog.records if record.name == "raftsched.access"]  # type: ignore[attr-defined]
-    assert told == [("NAME_TAKEN", "job.name"), ("INVALID_FIELD", "job.handler")]
+    reported = [(record.reason, record.field) for record in caplog.records if record.name == "raftsched.access"]  # type: ignore[attr-defined]
+    assert reported == [("NAME_TAKEN", "job.name"), ("INVALID_FIELD", "job.handler")]
 
 
 async def test_a_repeated_request_id_gives_the_same_job_also_within_one_message(api: Api) -> None:
@@ -133,16 +133,16 @@ async def test_an_unknown_field_fails_only_its_own_request(api: Api) -> None:
     assert refusal(outcomes[0]) == ("INVALID_FIELD", "job")
     assert outcomes[1].HasField("created")
     whole = job_pb2.BulkCreateJobsRequest(requests=[asked()]).SerializeToString() + unknown
-    async with refused() as told:
+    async with refused() as error:
         await api.channel.unary_unary("/raftsched.v1.JobService/BulkCreateJobs")(whole)
-    assert (told.reason, told.field, told.metadata["number"]) == ("INVALID_FIELD", "request", "99")
+    assert (error.reason, error.field, error.metadata["number"]) == ("INVALID_FIELD", "request", "99")
 
 
 @pytest.mark.parametrize("count", [0, BULK_MAX_REQUESTS + 1])
 async def test_a_message_with_none_or_too_many_is_refused(api: Api, count: int) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, *[asked()] * count)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "requests")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "requests")
     assert api.core.submitted == 0
 
 

@@ -1,4 +1,4 @@
-"""What becomes of a job that is sent to be registered."""
+"""The conversion of a requested job to a CreateJobs command."""
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -178,7 +178,7 @@ def test_the_fingerprint_says_whether_the_request_is_the_same() -> None:
     base = job(name="a", labels={"x": "1", "y": "2"}, cron=cron())
     assert len(fingerprint(base)) == 16
     assert fingerprint(base) == fingerprint(base, request_id="other", now_ms=NOW_MS + 7 * HOUR_MS)
-    # Said in another way or order.
+    # The same request, written differently or in another order.
     assert fingerprint(base) == fingerprint(job(labels={"y": "2", "x": "1"}, cron=cron(), name="a", queue="default"))
 
 
@@ -188,7 +188,7 @@ def test_a_repeated_request_has_the_same_fingerprint_when_its_time_has_passed_me
 
 
 def test_the_fingerprint_is_stable_across_releases() -> None:
-    # Stored in clusters: a change breaks retries over an upgrade.
+    # Clusters store fingerprints, so a change would break retries across an upgrade.
     stored = fingerprint(job(name="a", payload=b"p", labels={"x": "1"}), job(cron=cron()))
     assert stored.hex() == "2bb69c3fc25d49bbb1d17718a8a2edf4"
 

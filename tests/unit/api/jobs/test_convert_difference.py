@@ -1,4 +1,4 @@
-"""In what a request differs from the job that its idempotency key registered before."""
+"""`job_difference` names the fields in which a request differs from the job that its request id created earlier."""
 
 from typing import Any
 
@@ -17,7 +17,7 @@ NIGHTLY = job_pb2.Cron(expression="0 2 * * *", time_zone="UTC")
 
 
 def stored(**fields: Any) -> job_pb2.Job:
-    """A job as GetJob returns it: defaults spelled out, times of the server set."""
+    """Returns a job as GetJob does: with explicit defaults and with the server's timestamps."""
     defaults: dict[str, Any] = {
         "id": 1,
         "namespace": "default",

@@ -16,7 +16,7 @@ from tests.unit.api.job_requests import NOW_MS, create, cron, job, repeated, sec
 
 NO_TIMESTAMP = "not a valid Timestamp: give seconds (not milliseconds) of the years 1–9999, and nanos in 0–999,999,999"
 AROUND = job_pb2.JITTER_MODE_AROUND
-# Fields of the job, the field named, what is said.
+# Each case has the job's fields, the field in the error, and the error message.
 INVALID: list[tuple[dict[str, Any], str, str]] = [
     ({"namespace": "Team"}, "namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
     ({"namespace": repeated(64)}, "namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
@@ -42,8 +42,8 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     ),
     ({"queue": "Slow"}, "queue", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
     ({"queue": repeated(64)}, "queue", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
-    ({"priority": 10}, "priority", "10 is not 0–9"),
-    ({"priority": 2**32 - 1}, "priority", "4294967295 is not 0–9"),
+    ({"priority": 10}, "priority", "10 is not between 0 and 9"),
+    ({"priority": 2**32 - 1}, "priority", "4294967295 is not between 0 and 9"),
     ({"tenant": repeated(101)}, "tenant", "101 characters are too many; at most 100 are allowed"),
     ({"tenant": "\x7f"}, "tenant", "control characters are not allowed"),
     ({"labels": {f"l{i}": "" for i in range(33)}}, "labels", "33 are too many; at most 32 are allowed"),
@@ -179,7 +179,7 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     ({"run_timeout": seconds(0)}, "run_timeout", "0 is not within 1 ms – 30 days"),
     ({"run_timeout": seconds(-1)}, "run_timeout", "-1 s is not within 1 ms – 30 days"),
     ({"run_timeout": seconds(31 * 86_400)}, "run_timeout", "31 days is not within 1 ms – 30 days"),
-    ({"retry": job_pb2.RetryPolicy(max_attempts=10_001)}, "retry.max_attempts", "10001 is not 1–10,000"),
+    ({"retry": job_pb2.RetryPolicy(max_attempts=10_001)}, "retry.max_attempts", "10001 is not between 1 and 10,000"),
     (
         {"retry": job_pb2.RetryPolicy(initial_backoff=seconds(-1))},
         "retry.initial_backoff",
@@ -195,11 +195,11 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
         "retry.max_backoff",
         "9 s is less than the initial backoff of 10 s",
     ),
-    ({"retry": job_pb2.RetryPolicy(multiplier=0.5)}, "retry.multiplier", "0.5 is not 1–100"),
-    ({"retry": job_pb2.RetryPolicy(multiplier=100.1)}, "retry.multiplier", "100.1 is not 1–100"),
-    ({"retry": job_pb2.RetryPolicy(multiplier=-2)}, "retry.multiplier", "-2.0 is not 1–100"),
-    ({"retry": job_pb2.RetryPolicy(multiplier=math.nan)}, "retry.multiplier", "nan is not 1–100"),
-    ({"retry": job_pb2.RetryPolicy(multiplier=math.inf)}, "retry.multiplier", "inf is not 1–100"),
+    ({"retry": job_pb2.RetryPolicy(multiplier=0.5)}, "retry.multiplier", "0.5 is not between 1 and 100"),
+    ({"retry": job_pb2.RetryPolicy(multiplier=100.1)}, "retry.multiplier", "100.1 is not between 1 and 100"),
+    ({"retry": job_pb2.RetryPolicy(multiplier=-2)}, "retry.multiplier", "-2.0 is not between 1 and 100"),
+    ({"retry": job_pb2.RetryPolicy(multiplier=math.nan)}, "retry.multiplier", "nan is not between 1 and 100"),
+    ({"retry": job_pb2.RetryPolicy(multiplier=math.inf)}, "retry.multiplier", "inf is not between 1 and 100"),
     (
         {"retry": job_pb2.RetryPolicy(multiplier=3, backoff=job_pb2.BACKOFF_LINEAR)},
         "retry.multiplier",
@@ -210,9 +210,9 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
         "retry.multiplier",
         "applies only to EXPONENTIAL; leave it unset",
     ),
-    ({"retry": job_pb2.RetryPolicy(jitter=math.nan)}, "retry.jitter", "nan is not 0–1"),
-    ({"retry": job_pb2.RetryPolicy(jitter=1.01)}, "retry.jitter", "1.01 is not 0–1"),
-    ({"retry": job_pb2.RetryPolicy(jitter=-0.01)}, "retry.jitter", "-0.01 is not 0–1"),
+    ({"retry": job_pb2.RetryPolicy(jitter=math.nan)}, "retry.jitter", "nan is not between 0 and 1"),
+    ({"retry": job_pb2.RetryPolicy(jitter=1.01)}, "retry.jitter", "1.01 is not between 0 and 1"),
+    ({"retry": job_pb2.RetryPolicy(jitter=-0.01)}, "retry.jitter", "-0.01 is not between 0 and 1"),
     ({"overlap": 77, "cron": cron()}, "overlap", "77 is not a policy; SKIP, ALLOW, QUEUE and REPLACE are allowed"),
     ({"catch_up": 77, "cron": cron()}, "catch_up", "77 is not a policy; LATEST, ALL and NONE are allowed"),
     (

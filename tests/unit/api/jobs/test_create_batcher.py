@@ -1,4 +1,4 @@
-"""Creates that arrive while another is under way share a command, and each is answered as if it had gone alone."""
+"""Creates that arrive while another is in flight share a command, and each gets the same result as it would alone."""
 
 import asyncio
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ TRACE = f"00-{'1' * 32}-{'2' * 16}-01"
 
 @dataclass
 class Call:
-    """The context of a call."""
+    """A fake gRPC context."""
 
     name: str = "ann"
     trace: str = ""
@@ -40,7 +40,7 @@ class Call:
 
 
 class BlockedService:
-    """A service whose first create stays under way until `finish`. `commands` has the later commands."""
+    """A service whose first create stays in flight until `finish` is called. `commands` records the later commands."""
 
     def __init__(self, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
         self.commands: list[command_pb2.Command] = []
@@ -72,8 +72,8 @@ async def blocked(api: Api, monkeypatch: pytest.MonkeyPatch) -> BlockedService:
 
 
 async def test_a_hundred_creates_share_a_command(blocked: BlockedService) -> None:
-    answers = await blocked.finish(*(blocked.create(str(n), payload=b"%d" % n, priority=n % 3) for n in range(150)))
-    assert [(int(one.job.payload), one.job.priority) for one in answers] == [(n, n % 3) for n in range(150)]
+    responses = await blocked.finish(*(blocked.create(str(n), payload=b"%d" % n, priority=n % 3) for n in range(150)))
+    assert [(int(one.job.payload), one.job.priority) for one in responses] == [(n, n % 3) for n in range(150)]
     assert [len(command.create_each.create.jobs) for command in blocked.commands] == [100, 50]
 
 
@@ -93,14 +93,14 @@ async def test_callers_traces_and_deadlines_are_not_mixed(blocked: BlockedServic
 async def test_a_cancelled_caller_does_not_affect_the_others(blocked: BlockedService) -> None:
     gone, *others = map(blocked.create, "abc")
     asyncio.get_running_loop().call_soon(gone.cancel)
-    assert [answer.job.id for answer in await blocked.finish(*others)] == [2, 3]
+    assert [response.job.id for response in await blocked.finish(*others)] == [2, 3]
 
 
 async def test_a_hung_create_does_not_block_the_others(
     blocked: BlockedService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(create_batcher, "MAX_BATCH_WAIT_S", 0.001)
-    assert [answer.job.id for answer in await asyncio.gather(*map(blocked.create, "ab"))] == [1, 2]
+    assert [response.job.id for response in await asyncio.gather(*map(blocked.create, "ab"))] == [1, 2]
     await blocked.finish()
 
 
@@ -110,4 +110,4 @@ async def test_each_caller_receives_a_refusal(
 ) -> None:
     calls = [*map(blocked.create, "ab")]
     asyncio.get_running_loop().call_soon(setattr, api.core, lost, False)
-    assert [type(answer) for answer in await blocked.finish(*calls)] == [error, error]
+    assert [type(response) for response in await blocked.finish(*calls)] == [error, error]

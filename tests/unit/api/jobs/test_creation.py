@@ -1,4 +1,4 @@
-"""A request that created jobs is answered as it was, also when it could not create them any more."""
+"""A retried create gets the original response, even if the request would be invalid now."""
 
 import threading
 from collections.abc import Callable
@@ -39,18 +39,18 @@ async def test_a_request_is_repeated_though_its_schedule_has_ended(
     again = await api.jobs.BatchCreateJobs(request)
     assert (again.existed, list(again.job_ids)) == (True, list(created.job_ids))
     request.jobs[0].payload = b"another"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(request)
-    assert told.code == grpc.StatusCode.ALREADY_EXISTS
+    assert error.code == grpc.StatusCode.ALREADY_EXISTS
     for request_id in ("r-2", ""):
         request.request_id = request_id
         if not request_id:
             request.ClearField("request_id")
-        async with refused() as told:
+        async with refused() as error:
             await api.jobs.BatchCreateJobs(request)
-        assert told.code == grpc.StatusCode.INVALID_ARGUMENT
-        assert told.field.startswith("jobs[0].")
-        assert told.field.endswith("end")
+        assert error.code == grpc.StatusCode.INVALID_ARGUMENT
+        assert error.field.startswith("jobs[0].")
+        assert error.field.endswith("end")
 
 
 @MAKERS
@@ -67,7 +67,7 @@ async def test_a_workflow_is_repeated_though_a_schedule_of_it_has_ended(
 
 
 async def test_a_slow_search_for_ticks_does_not_block_other_calls(api: Api) -> None:
-    # Most of what it looks at is left out.
+    # Most of the ticks that the search evaluates are excluded.
     cron = job_pb2.Cron(
         expression="* * * * * *", exclude=["0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 1-30 * *"]
     )
@@ -81,9 +81,9 @@ async def test_a_slow_search_for_ticks_does_not_block_other_calls(api: Api) -> N
 
     for call, asked in ((api.jobs.CreateJob, request), (api.jobs.UpdateJob, change)):
         with searching() as threads:
-            async with refused() as told:
+            async with refused() as error:
                 await call(asked)
-        assert told.field == "job.cron.exclude"
+        assert error.field == "job.cron.exclude"
         assert threads
         assert event_loop not in threads
     with searching() as threads:

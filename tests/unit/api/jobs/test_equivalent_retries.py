@@ -1,4 +1,4 @@
-"""Jobs that run now or after a delay, and repeats of their requests."""
+"""Jobs that run now or after a delay, and retries of their requests."""
 
 import dataclasses
 from typing import Any

@@ -95,20 +95,20 @@ async def test_a_leased_execution_that_has_started_prevents_the_cancel(api: Api)
     job = await create(api)
     leased = fire_and_lease(api)
     api.core.worker_response = False
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, job)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
-    assert told.metadata["execution_id"] == str(leased.executions[0])
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
+    assert error.metadata["execution_id"] == str(leased.executions[0])
     assert (await execution_of(api, job)).state == execution_pb2.EXECUTION_STATE_LEASED
 
 
 async def test_a_worker_that_does_not_respond_counts_as_running(api: Api) -> None:
     job = await create(api)
     fire_and_lease(api)
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, job)
-    assert told.reason == "JOB_RUNNING"
-    assert "did not say" in told.message
+    assert error.reason == "JOB_RUNNING"
+    assert "did not report" in error.message
 
 
 async def test_a_cancel_gives_up_if_the_execution_keeps_moving_between_workers(api: Api) -> None:
@@ -118,33 +118,33 @@ async def test_a_cancel_gives_up_if_the_execution_keeps_moving_between_workers(a
 
     async def ask_worker(session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         dropped = await type(api.core).ask_worker(api.core, session, execution, token, timeout_s)
-        # Before the answer is used, the session ends and another worker takes the execution.
+        # Before the worker's response is used, its session ends and another worker leases the execution.
         api.core.close_session(session)
         api.core.lease(api.core.open_session())
         return dropped
 
     api.core.ask_worker = ask_worker  # type: ignore[method-assign]
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, job)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
     assert 1 < len(api.core.asked) < 10
 
 
 async def test_a_running_execution_prevents_the_cancel(api: Api) -> None:
     job = await create(api)
     api.core.started(fire_and_lease(api))
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, job)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_RUNNING")
     assert api.core.asked == []
 
 
 async def test_a_finished_one_off_has_nothing_to_cancel(api: Api) -> None:
     job = await create(api)
     api.core.succeed(fire_and_lease(api))
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, job)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_FINISHED")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_FINISHED")
 
 
 async def test_a_job_in_backoff_is_cancelled(api: Api) -> None:
@@ -155,15 +155,15 @@ async def test_a_job_in_backoff_is_cancelled(api: Api) -> None:
 
 
 async def test_an_unknown_job_is_not_found(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, 99)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
 
 
 async def test_ids_and_request_ids_are_checked(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await cancel(api, 0)
-    assert told.field == "id"
-    async with refused() as told:
+    assert error.field == "id"
+    async with refused() as error:
         await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=1, request_id=""))
-    assert told.field == "request_id"
+    assert error.field == "request_id"

@@ -28,13 +28,13 @@ async def test_a_deleted_job_is_not_found_any_more_and_deleting_it_again_is_harm
     await delete(api, job)
     await delete(api, job)
     for request in (job_pb2.GetJobRequest(id=job), by_name()):
-        async with refused() as told:
+        async with refused() as error:
             await api.jobs.GetJob(request)
-        assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+        assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
     assert not (await api.jobs.ListJobs(job_pb2.ListJobsRequest())).jobs
-    async with refused() as told:
+    async with refused() as error:
         await delete(api, job + 1)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
 
 
 async def test_a_retry_reports_its_removed_job_and_a_different_request_still_conflicts(api: Api) -> None:
@@ -42,15 +42,15 @@ async def test_a_retry_reports_its_removed_job_and_a_different_request_still_con
     request = job_pb2.CreateJobRequest(job=job, request_id="once")
     created = (await api.jobs.CreateJob(request)).job.id
     await delete(api, created)
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(request)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
-    assert "has been removed since" in told.message
-    assert told.metadata["job_id"] == str(created)
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert "has been removed since" in error.message
+    assert error.metadata["job_id"] == str(created)
     job.payload = b"another"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job, request_id="once"))
-    assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
+    assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
 async def test_a_job_is_deleted_and_created_again_many_times(api: Api) -> None:
@@ -67,8 +67,8 @@ async def test_a_leased_execution_prevents_the_delete(api: Api) -> None:
     api.core.now_ms += 60_000
     api.core.fire()
     leased = api.core.lease(api.core.open_session())
-    async with refused() as told:
+    async with refused() as error:
         await delete(api, job)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
     api.core.succeed(leased)
     await delete(api, job)

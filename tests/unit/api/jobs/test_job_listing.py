@@ -1,4 +1,4 @@
-"""ListJobs over a real channel: filters, tokens, short pages, and lists that hold while jobs come and go."""
+"""ListJobs over a real channel: filters, page tokens, short pages, and paging while jobs are created and deleted."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ def job(handler: str = "h", **fields: object) -> job_pb2.Job:
 
 
 async def listed(api: Api, page_size: int = 1_000, **wanted: object) -> list[int]:
-    """All pages of a list."""
+    """Returns the jobs on all pages of a list."""
     request = job_pb2.ListJobsRequest(filter=job_pb2.JobFilter(**wanted), page_size=page_size)
     found: list[int] = []
     while True:
@@ -79,9 +79,9 @@ async def test_states_follow_the_execution_of_a_one_off(api: Api) -> None:
 )
 async def test_an_unknown_name_is_an_error_and_not_an_empty_list(api: Api, wanted: dict[str, str], field: str) -> None:
     await create(api, job())
-    async with refused() as told:
+    async with refused() as error:
         await listed(api, **wanted)
-    assert (told.code, told.reason, told.field) == (grpc.StatusCode.NOT_FOUND, "UNKNOWN_NAME", field)
+    assert (error.code, error.reason, error.field) == (grpc.StatusCode.NOT_FOUND, "UNKNOWN_NAME", field)
     await create(api, job("never.seen", queue="never-seen", namespace="never-seen"))
     assert len(await listed(api, **wanted)) == 1
 
@@ -106,18 +106,18 @@ async def test_a_new_cluster_lists_nothing(api: Api) -> None:
     ],
 )
 async def test_a_filter_that_nothing_can_match_is_refused(api: Api, wanted: dict[str, object], field: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await listed(api, **wanted)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 async def test_an_unknown_filter_field_is_refused_not_ignored(api: Api) -> None:
     call = api.channel.unary_unary("/raftsched.v1.JobService/ListJobs")
     # Field 9 of the filter, a string; the filter is field 1 of the request.
-    async with refused() as told:
+    async with refused() as error:
         await call(b"\x0a\x03\x4a\x01x")
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "filter")
-    assert told.metadata["number"] == "9"
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "filter")
+    assert error.metadata["number"] == "9"
 
 
 async def test_a_token_must_come_from_the_same_list(api: Api) -> None:
@@ -127,12 +127,12 @@ async def test_a_token_must_come_from_the_same_list(api: Api) -> None:
         job_pb2.ListJobsRequest(page_token="broken"),
         job_pb2.ListJobsRequest(page_token=page.next_page_token, filter=job_pb2.JobFilter(handler="h")),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await api.jobs.ListJobs(request)
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "page_token")
-    async with refused() as told:
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "page_token")
+    async with refused() as error:
         await api.jobs.ListJobs(job_pb2.ListJobsRequest(page_size=1_001))
-    assert told.field == "page_size"
+    assert error.field == "page_size"
 
 
 async def test_a_long_search_returns_short_pages_with_a_next_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

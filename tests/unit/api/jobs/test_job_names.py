@@ -1,4 +1,4 @@
-"""Names work wherever ids do, and a repeated request stays with the job that it meant first."""
+"""Names work wherever ids do, and a retried request acts on the job that the name referred to the first time."""
 
 import asyncio
 import inspect
@@ -27,7 +27,8 @@ CHANGES: dict[str, Callable[[Client, datetime], Awaitable[Any]]] = {
     "reschedule": lambda sdk, now: sdk.reschedule("nightly", now + 2 * DAY, request_id="r"),
     "backfill": lambda sdk, now: sdk.create_backfill("nightly", now - 3 * DAY, now - DAY, request_id="r"),
 }
-# The first two are output only. A workflow is adopted because it has no name.
+# These id fields need no variant by name. The first two are output only, and a workflow is adopted precisely because it
+# has no name.
 NO_REFERENCES = {"Job.workflow_id", "Job.id", "WorkflowDefinition.adopt_id"}
 NAMED_ELSEWHERE = {"Backfill.job_id": "job_name", "ListExecutionsRequest.job_id": "filter"}
 
@@ -65,9 +66,9 @@ async def test_every_method_looks_its_name_up(api: Api) -> None:
         for field in kind.DESCRIPTOR.fields:
             if field.message_type is job_pb2.JobName.DESCRIPTOR:
                 request = kind(**{field.name: {"name": "nighly"}}, **rest.get(kind.__name__, {}))
-                async with refused() as told:
+                async with refused() as error:
                     await api.channel.unary_unary(method)(request.SerializeToString())
-                assert told.reason in ("JOB_NOT_FOUND", "WORKFLOW_NOT_FOUND"), method
+                assert error.reason in ("JOB_NOT_FOUND", "WORKFLOW_NOT_FOUND"), method
 
 
 @pytest.mark.parametrize("change", CHANGES)
@@ -129,6 +130,6 @@ async def test_reads_by_name(api: Api, sdk: Client) -> None:
     assert [one.id async for one in sdk.executions("7")] == [started.execution_id]
     for listing in (sdk.occurrences, sdk.skipped, sdk.backfills):
         assert [one async for one in listing("7")] == [one async for one in listing(job.id)]
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job.id, name={"name": "7"}))
-    assert told.reason == "INVALID_FIELD"
+    assert error.reason == "INVALID_FIELD"

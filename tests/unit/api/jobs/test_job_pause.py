@@ -56,24 +56,24 @@ async def test_a_finished_job_can_be_neither_paused_nor_resumed(api: Api) -> Non
         api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job.id)),
         api.jobs.ResumeJob(job_pb2.ResumeJobRequest(id=job.id)),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await ask
-        assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+        assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
 
 
 async def test_bad_requests_name_their_field(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=1, note="x" * 501))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "note")
-    async with refused() as told:
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "note")
+    async with refused() as error:
         await api.jobs.ResumeJob(job_pb2.ResumeJobRequest())
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
-    async with refused() as told:
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "id")
+    async with refused() as error:
         await api.jobs.ResumeJob(job_pb2.ResumeJobRequest(id=1, request_id=""))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "request_id")
-    async with refused() as told:
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "request_id")
+    async with refused() as error:
         await api.jobs.ResumeJob(job_pb2.ResumeJobRequest(id=77))
-    assert told.code == grpc.StatusCode.NOT_FOUND
+    assert error.code == grpc.StatusCode.NOT_FOUND
 
 
 async def test_failures_in_a_row_pause_a_job_that_asks_for_it(api: Api) -> None:
@@ -94,6 +94,6 @@ async def test_failures_in_a_row_pause_a_job_that_asks_for_it(api: Api) -> None:
 async def test_a_one_off_has_no_failures_in_a_row(api: Api) -> None:
     job = job_pb2.Job(handler="h", pause_after_failures=1)
     job.run_at.GetCurrentTime()
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.pause_after_failures")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.pause_after_failures")

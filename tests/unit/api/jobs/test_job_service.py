@@ -1,4 +1,4 @@
-"""JobService over a real channel: registering, reading, and repeating what was registered."""
+"""JobService over a real channel: creating jobs, reading them, and retrying creates."""
 
 import asyncio
 
@@ -25,9 +25,9 @@ async def create(api: Api, job: job_pb2.Job, request_id: str | None = None) -> j
 
 
 async def create_refused(api: Api, job: job_pb2.Job, request_id: str | None = None) -> Refused:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, job, request_id)
-    return told
+    return error
 
 
 async def test_a_create_returns_the_job_with_all_defaults(api: Api) -> None:
@@ -97,19 +97,19 @@ async def test_a_thousand_creates_with_one_key_make_one_job(api: Api) -> None:
 )
 async def test_the_same_key_with_another_job_names_the_difference(api: Api, other: job_pb2.Job, differs: str) -> None:
     await create(api, one_off(), "key")
-    told = await create_refused(api, other, "key")
-    assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
-    assert told.field == "request_id"
-    assert differs in told.metadata["differs"]
-    assert differs in told.message
-    assert told.metadata["first_job_id"] == "1"
+    reported = await create_refused(api, other, "key")
+    assert (reported.code, reported.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
+    assert reported.field == "request_id"
+    assert differs in reported.metadata["differs"]
+    assert differs in reported.message
+    assert reported.metadata["first_job_id"] == "1"
 
 
 async def test_a_name_in_use_is_refused_with_its_field(api: Api) -> None:
     await create(api, one_off(name="nightly"))
-    told = await create_refused(api, one_off(name="nightly"))
-    assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN")
-    assert told.field == "job.name"
+    reported = await create_refused(api, one_off(name="nightly"))
+    assert (reported.code, reported.reason) == (grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN")
+    assert reported.field == "job.name"
 
 
 @pytest.mark.parametrize(
@@ -131,15 +131,15 @@ async def test_a_name_in_use_is_refused_with_its_field(api: Api) -> None:
 async def test_bad_input_is_refused_with_its_field_and_nothing_is_written(
     api: Api, job: job_pb2.Job, field: str, code: grpc.StatusCode
 ) -> None:
-    told = await create_refused(api, job)
-    assert (told.field, told.code) == (field, code)
+    reported = await create_refused(api, job)
+    assert (reported.field, reported.code) == (field, code)
     assert api.core.submitted == 0
 
 
 async def test_a_request_without_a_job_is_refused(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest())
-    assert (told.reason, told.field) == ("INVALID_FIELD", "job")
+    assert (error.reason, error.field) == ("INVALID_FIELD", "job")
 
 
 @pytest.mark.parametrize("request_id", ["", "k" * 201])
@@ -154,9 +154,9 @@ async def test_an_unknown_field_is_refused_not_ignored(api: Api) -> None:
     request = b"\x0a" + bytes([len(job)]) + job
     assert request != data
     call = api.channel.unary_unary("/raftsched.v1.JobService/CreateJob")
-    async with refused() as told:
+    async with refused() as error:
         await call(request)
-    assert (told.reason, told.field, told.metadata["number"]) == ("INVALID_FIELD", "job", "99")
+    assert (error.reason, error.field, error.metadata["number"]) == ("INVALID_FIELD", "job", "99")
     assert api.core.submitted == 0
 
 
@@ -174,13 +174,13 @@ async def test_a_batch_returns_ids_in_request_order(api: Api) -> None:
 async def test_a_batch_is_atomic(api: Api) -> None:
     jobs = [one_off(name=f"job-{number}") for number in range(100)]
     jobs[73].name = "job-5"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs))
-    assert (told.reason, told.field) == ("NAME_TAKEN", "jobs[73].name")
+    assert (error.reason, error.field) == ("NAME_TAKEN", "jobs[73].name")
     jobs[73].name, jobs[99].handler = "fine", "no spaces please"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs))
-    assert (told.reason, told.field) == ("INVALID_FIELD", "jobs[99].handler")
+    assert (error.reason, error.field) == ("INVALID_FIELD", "jobs[99].handler")
     assert list((await api.jobs.ListJobs(job_pb2.ListJobsRequest())).jobs) == []
 
 
@@ -188,20 +188,20 @@ async def test_another_batch_with_the_same_key_names_the_first_job_that_differs(
     jobs = [one_off(), one_off(), one_off()]
     await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="b"))
     jobs[1].priority = 9
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="b"))
-    assert (told.reason, told.metadata["differs"]) == ("IDEMPOTENCY_CONFLICT", "priority")
-    assert "jobs[1]" in told.message
-    async with refused() as told:
+    assert (error.reason, error.metadata["differs"]) == ("IDEMPOTENCY_CONFLICT", "priority")
+    assert "jobs[1]" in error.message
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=jobs[:2], request_id="b"))
-    assert (told.reason, told.metadata["differs"]) == ("IDEMPOTENCY_CONFLICT", "jobs")
+    assert (error.reason, error.metadata["differs"]) == ("IDEMPOTENCY_CONFLICT", "jobs")
 
 
 @pytest.mark.parametrize("count", [0, BATCH_MAX_JOBS + 1])
 async def test_a_batch_of_a_wrong_size_is_refused(api: Api, count: int) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=[one_off()] * count))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "jobs")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "jobs")
 
 
 @pytest.mark.parametrize(
@@ -213,10 +213,10 @@ async def test_a_batch_of_a_wrong_size_is_refused(api: Api, count: int) -> None:
     ],
 )
 async def test_a_batch_too_large_for_one_log_entry_is_refused(api: Api, count: int, job: job_pb2.Job) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.BatchCreateJobs(job_pb2.BatchCreateJobsRequest(jobs=[job] * count))
-    assert told.code is grpc.StatusCode.INVALID_ARGUMENT
-    assert told.field.startswith("jobs")
+    assert error.code is grpc.StatusCode.INVALID_ARGUMENT
+    assert error.field.startswith("jobs")
     assert api.core.submitted == 0
 
 
@@ -238,9 +238,9 @@ async def test_ten_thousand_jobs_are_created_at_once(api: Api) -> None:
 async def test_a_lookup_that_cannot_find_anything_is_refused(
     api: Api, request_: job_pb2.GetJobRequest, field: str
 ) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.GetJob(request_)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 @pytest.mark.parametrize(
@@ -252,6 +252,6 @@ async def test_a_lookup_that_cannot_find_anything_is_refused(
     ],
 )
 async def test_an_unknown_job_is_not_found(api: Api, request_: job_pb2.GetJobRequest) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.GetJob(request_)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")

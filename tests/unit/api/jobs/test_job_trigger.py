@@ -17,9 +17,9 @@ async def create(api: Api) -> int:
 async def test_a_job_runs_now_with_a_payload_of_its_own(api: Api) -> None:
     job = await create(api)
     api.core.now_ms += 5_000
-    answer = await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job, payload=b"own"))
-    assert (answer.execution_id, answer.skipped) == (1, False)
-    assert answer.scheduled_for.ToMilliseconds() == START_MS + 5_000
+    response = await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job, payload=b"own"))
+    assert (response.execution_id, response.skipped) == (1, False)
+    assert response.scheduled_for.ToMilliseconds() == START_MS + 5_000
     leased = api.core.lease(api.core.open_session())
     assert list(leased.payloads) == [b"own"]
     request = execution_pb2.GetExecutionRequest(id=1, read=LINEARIZABLE)
@@ -35,9 +35,9 @@ async def test_the_same_request_id_starts_one_execution(api: Api) -> None:
     request.request_id = "twice"
     assert (await api.jobs.TriggerJob(request)).execution_id == 2
     request.payload = b"other"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.TriggerJob(request)
-    assert (told.code, told.reason, told.field) == (
+    assert (error.code, error.reason, error.field) == (
         grpc.StatusCode.ALREADY_EXISTS,
         "IDEMPOTENCY_CONFLICT",
         "request_id",
@@ -49,9 +49,9 @@ async def test_the_overlap_policy_applies_to_triggers(api: Api) -> None:
     await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job))
     skipped = await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job))
     assert (skipped.execution_id, skipped.skipped) == (0, True)
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=job, refuse_overlap=True))
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "OVERLAP_REFUSED")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "OVERLAP_REFUSED")
 
 
 async def test_bad_requests_name_their_field(api: Api) -> None:
@@ -61,9 +61,9 @@ async def test_bad_requests_name_their_field(api: Api) -> None:
         (job_pb2.TriggerJobRequest(id=1, ignore_overlap=True, refuse_overlap=True), "refuse_overlap"),
         (job_pb2.TriggerJobRequest(id=1, request_id=""), "request_id"),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await api.jobs.TriggerJob(request)
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
-    async with refused() as told:
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    async with refused() as error:
         await api.jobs.TriggerJob(job_pb2.TriggerJobRequest(id=1))
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")

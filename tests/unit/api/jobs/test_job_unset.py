@@ -1,4 +1,4 @@
-"""Settings of a job that an update takes back to their defaults: its mask names them, and the job leaves them out."""
+"""An update resets a setting to its default if the mask names the setting and the job omits it."""
 
 from datetime import timedelta
 from typing import Any
@@ -12,7 +12,7 @@ from raftsched.v1 import job_pb2
 from tests.unit.api.support import Api
 
 MINUTE = timedelta(minutes=1)
-# Each with what it goes with.
+# Each case has a setting, with the other settings that it requires.
 SETTINGS: dict[str, dict[str, Any]] = {
     "payload": {"payload": b"x"},
     "content_type": {"payload": b"x", "content_type": "text/x"},

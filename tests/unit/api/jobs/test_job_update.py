@@ -39,7 +39,7 @@ async def get(api: Api, job: int) -> job_pb2.Job:
 
 
 async def times_of(api: Api, job: int) -> list[int]:
-    """Scheduled times of its executions after START_MS, newest first."""
+    """Returns the scheduled times of the job's executions, as offsets from START_MS, newest first."""
     request = execution_pb2.ListExecutionsRequest(job_id=job, read=LINEARIZABLE)
     listed = await api.executions.ListExecutions(request)
     return [one.scheduled_for.ToMilliseconds() - START_MS for one in listed.executions]
@@ -74,7 +74,7 @@ async def test_only_the_masked_fields_change(api: Api) -> None:
     assert changed.next_run_time == job.next_run_time
     assert changed == await get(api, job.id)
     assert changed.etag != job.etag
-    # Named but unset: the default again. Not named: ignored.
+    # A field that is in the mask but unset returns to its default. A field that is not in the mask is ignored.
     cleared = await update(api, job.id, "labels", "payload", "name", queue="ignored")
     assert (dict(cleared.labels), cleared.payload, cleared.name, cleared.queue) == ({}, b"", "", "q")
 
@@ -82,9 +82,9 @@ async def test_only_the_masked_fields_change(api: Api) -> None:
 async def test_an_etag_guards_against_changes_that_the_caller_has_not_seen(api: Api) -> None:
     job = await create(api)
     changed = await update(api, job.id, etag=job.etag, priority=1)
-    async with refused() as told:
+    async with refused() as error:
         await update(api, job.id, etag=job.etag, priority=2)
-    assert (told.code, told.reason, told.field) == (grpc.StatusCode.ABORTED, "ETAG_MISMATCH", "etag")
+    assert (error.code, error.reason, error.field) == (grpc.StatusCode.ABORTED, "ETAG_MISMATCH", "etag")
     assert (await update(api, job.id, etag=changed.etag, priority=2)).priority == 2
     assert (await update(api, job.id, priority=3)).priority == 3
 
@@ -164,9 +164,9 @@ async def test_setting_the_same_schedule_restarts_a_completed_job(api: Api) -> N
 async def test_bad_updates_name_their_field(api: Api, names: list[str], fields: dict[str, object], field: str) -> None:
     job = await create(api)
     request = job_pb2.UpdateJobRequest(job=job_pb2.Job(id=job.id, **fields), update_mask=FieldMask(paths=names))
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.UpdateJob(request)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
     assert await get(api, job.id) == job
 
 
@@ -177,13 +177,13 @@ async def test_the_catch_up_interval_must_stay_shorter_than_the_interval(api: Ap
         {"catch_up_interval": Duration(seconds=60)},
         {"interval": job_pb2.Interval(every=Duration(seconds=59))},
     ):
-        async with refused() as told:
+        async with refused() as error:
             await update(api, by_interval.id, **changes)
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.catch_up_interval")
-    assert "59 s is not shorter than the interval of 59 s" in told.message
-    async with refused() as told:
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.catch_up_interval")
+    assert "59 s is not shorter than the interval of 59 s" in error.message
+    async with refused() as error:
         await create(api, cron=job_pb2.Cron(expression="@every 59s"), **paced)
-    assert told.field == "job.catch_up_interval"
+    assert error.field == "job.catch_up_interval"
     paced["catch_up_interval"] = Duration(seconds=7_200)
     by_cron = await create(api, cron=job_pb2.Cron(expression="0 9 * * *"), **paced)
     assert (await update(api, by_cron.id, priority=1)).priority == 1
@@ -191,7 +191,7 @@ async def test_the_catch_up_interval_must_stay_shorter_than_the_interval(api: Ap
 
 async def test_the_overlap_limit_is_cleared_when_its_policy_changes(api: Api) -> None:
     queue, allow = job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW
-    # A queue has a bound of 100 without being given any: under ALLOW occurrences would be skipped for it.
+    # QUEUE has a default limit of 100. If that limit were carried over to ALLOW, it would cause skipped occurrences.
     for policy in (allow, job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_REPLACE):
         job = await create(api, overlap=queue)
         changed = await update(api, job.id, overlap=policy)
@@ -211,18 +211,18 @@ async def test_a_jitter_around_the_ticks_stays_narrower_than_half_the_time_betwe
         ),
     ):
         job = await create(api, **schedule)
-        async with refused() as told:
+        async with refused() as error:
             await update(api, job.id, jitter=Duration(seconds=301), **around)
-        assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.jitter")
-        async with refused() as told:
+        assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.jitter")
+        async with refused() as error:
             await update(api, job.id, **around)
-        assert told.field == "job.jitter_mode"
+        assert error.field == "job.jitter_mode"
         changed = await update(api, job.id, jitter=Duration(seconds=300), **around)
         assert (changed.jitter.seconds, changed.jitter_mode) == (300, job_pb2.JITTER_MODE_AROUND)
         assert changed.next_run_time == job.next_run_time
-        async with refused() as told:
+        async with refused() as error:
             await update(api, job.id, **closer)
-        assert told.field == "job.jitter"
+        assert error.field == "job.jitter"
         after = await update(api, job.id, "jitter_mode")
         assert (after.jitter.seconds, after.jitter_mode) == (300, job_pb2.JITTER_MODE_AFTER)
         assert (await update(api, job.id, "jitter")).jitter_mode == job_pb2.JITTER_MODE_UNSPECIFIED
@@ -231,9 +231,9 @@ async def test_a_jitter_around_the_ticks_stays_narrower_than_half_the_time_betwe
 async def test_a_rename_needs_a_free_name_and_frees_the_old_one(api: Api) -> None:
     job = await create(api, name="a")
     other = await create(api, name="b")
-    async with refused() as told:
+    async with refused() as error:
         await update(api, job.id, name="b")
-    assert (told.code, told.reason, told.field) == (grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN", "job.name")
+    assert (error.code, error.reason, error.field) == (grpc.StatusCode.ALREADY_EXISTS, "NAME_TAKEN", "job.name")
     await update(api, job.id, name="c")
     await update(api, other.id, name="a")
     found = await api.jobs.GetJob(job_pb2.GetJobRequest(name=job_pb2.JobName(name="a")))
@@ -246,9 +246,9 @@ async def test_a_completed_job_cannot_restart_under_a_name_that_is_taken(api: Ap
     api.core.fire()
     api.core.succeed(api.core.lease(api.core.open_session()))
     await create(api, name="a")
-    async with refused() as told:
+    async with refused() as error:
         await update(api, job.id, interval=EVERY_MINUTE)
-    assert (told.reason, told.field) == ("NAME_TAKEN", "job.name")
+    assert (error.reason, error.field) == ("NAME_TAKEN", "job.name")
 
 
 async def test_a_one_off_is_given_another_time(api: Api) -> None:
@@ -264,9 +264,9 @@ async def test_a_one_off_is_given_another_time(api: Api) -> None:
     await api.jobs.RescheduleJob(request)
     api.core.fire()
     assert await times_of(api, job.id) == [MINUTE_MS]
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.RescheduleJob(request)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+    async with refused() as error:
         await api.jobs.RescheduleJob(job_pb2.RescheduleJobRequest(id=job.id))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "run_at")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "run_at")

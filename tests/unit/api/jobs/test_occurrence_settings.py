@@ -1,4 +1,4 @@
-"""What a job may say of its occurrences, what it means, and what is refused."""
+"""The defaults, stored form and validation of a job's overlap, catch-up and deadline settings."""
 
 from datetime import timedelta
 from typing import Any

@@ -127,7 +127,7 @@ def test_an_invalid_job_after_valid_jobs_is_named(bad: job_pb2.Job, field: str) 
 
 
 @pytest.mark.parametrize(
-    ("level", "damage"),
+    ("level", "corrupt"),
     [
         (1, lambda _create: None),
         (2, lambda create: create.packed.names.pop()),

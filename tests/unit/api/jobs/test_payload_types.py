@@ -73,7 +73,7 @@ async def test_a_backfill_takes_a_new_payload_with_its_type(api: Api, sdk: Clien
 async def test_level_2_keeps_the_type_of_the_job_and_refuses_another(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._PATIENCE_S", 0.0)
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
     async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
         job = await sdk.create("h", cron="@yearly")
         await sdk.trigger(job.id, payload=[1])

@@ -1,4 +1,4 @@
-"""Callers notice nothing of the removal of names that are no longer used."""
+"""The garbage collection of unused names (queues, handlers and so on) is invisible to callers."""
 
 import grpc
 import pytest

@@ -1,4 +1,4 @@
-"""What jobs say of their retention, over a real channel; what is kept, and the alarm, in the cluster's status."""
+"""A job's retention settings over a real channel, and the stored counts and the dead letter alarm in the status."""
 
 from typing import Any
 
@@ -23,10 +23,10 @@ def one_off(**retention: Any) -> job_pb2.Job:
 
 
 async def create(api: Api, job: job_pb2.Job, request_id: str | None = None) -> job_pb2.CreateJobResponse:
-    answer: job_pb2.CreateJobResponse = await api.jobs.CreateJob(
+    response: job_pb2.CreateJobResponse = await api.jobs.CreateJob(
         job_pb2.CreateJobRequest(job=job, request_id=request_id)
     )
-    return answer
+    return response
 
 
 def reclaim(api: Api) -> int:
@@ -40,9 +40,9 @@ async def test_a_retention_is_kept_shown_compared_and_changed(api: Api) -> None:
     job = (await create(api, one_off(max_age=Duration(seconds=90), max_executions=5), "k")).job
     assert job.retention == job_pb2.Retention(max_age=Duration(seconds=90), max_executions=5)
     assert (await create(api, one_off(max_age=Duration(seconds=90), max_executions=5), "k")).existed
-    async with refused() as told:
+    async with refused() as error:
         await create(api, one_off(max_age=Duration(seconds=91), max_executions=5), "k")
-    assert "retention.max_age" in told.message
+    assert "retention.max_age" in error.message
     plain = (await create(api, job_pb2.Job(handler="h", run_at=Timestamp(seconds=START_MS // 1000)))).job
     assert not plain.HasField("retention")
     update = job_pb2.UpdateJobRequest(
@@ -61,9 +61,9 @@ async def test_a_retention_is_kept_shown_compared_and_changed(api: Api) -> None:
     ],
 )
 async def test_an_invalid_retention_is_refused(api: Api, retention: dict[str, Any], field: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, one_off(**retention))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 async def test_removed_history_is_not_found_and_lists_end_before_it(api: Api) -> None:
@@ -77,12 +77,12 @@ async def test_removed_history_is_not_found_and_lists_end_before_it(api: Api) ->
     assert reclaim(api) > 10
     listed = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=series))
     assert (len(listed.executions), listed.next_page_token) == (30, "")
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.GetJob(job_pb2.GetJobRequest(id=single))
-    assert told.reason == "JOB_NOT_FOUND"
-    async with refused() as told:
+    assert error.reason == "JOB_NOT_FOUND"
+    async with refused() as error:
         await api.executions.GetExecution(execution_pb2.GetExecutionRequest(id=1))
-    assert told.reason == "EXECUTION_NOT_FOUND"
+    assert error.reason == "EXECUTION_NOT_FOUND"
 
 
 async def test_the_status_counts_what_is_kept_and_raises_an_alarm_for_too_many_dead_letters(api: Api) -> None:

@@ -39,13 +39,13 @@ def text_of(
     node.machine.commit()
     view = ClusterView(1, 1, True, 1, 1, 1, 1, "", node.now_ms, (), health, "test", "0")
     trips = dict.fromkeys(range(2, 8), 0.1)
-    certificates = tuple(CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http"))
+    certificates = tuple(CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http"))  # released name
     vitals = Vitals(view, node.now_ms, 1, 0, Series(DISK_BOUNDS_S), trips, DiskReading(3, 2, 1), False, 0, certificates)
     return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), read)).decode()
 
 
 def values(node: Node, name: str, read: Reader = Meter.read) -> dict[str, float]:
-    """By the values of the labels, in the order of the labels' names."""
+    """Returns a metric's samples, keyed by their label values in the order of the label names."""
     return {
         " ".join(filter(None, sample.labels.values())): sample.value
         for family in text_string_to_metric_families(text_of(node, read=read))
@@ -145,7 +145,7 @@ def test_many_names_make_at_most_a_thousand_series_and_the_worst_queue_is_among_
         node.ack(leased.token + 1, leased.executions[2:])
         with calls.timed(name):
             pass
-    metrics = node.machine.metrics
+    metrics = node.machine.job_metrics
     for reason in execution_pb2.SkipReason.keys():  # noqa: SIM118
         metrics.occurrences.of(("more", "skipped", reason), node.now_ms).add()
     for outcome in ("timed_out", "snoozed"):

@@ -24,8 +24,8 @@ def stub(api: Api) -> Any:
 
 
 async def put(stub: Any, **fields: Any) -> limit_pb2.Limit:
-    answer = await stub.PutLimit(limit_pb2.PutLimitRequest(limit=limit_pb2.Limit(**fields)))
-    stored: limit_pb2.Limit = answer.limit
+    response = await stub.PutLimit(limit_pb2.PutLimitRequest(limit=limit_pb2.Limit(**fields)))
+    stored: limit_pb2.Limit = response.limit
     return stored
 
 
@@ -118,16 +118,16 @@ async def test_deleting_a_limit_is_idempotent_and_ends_the_throttling(api: Api, 
     ],
 )
 async def test_an_invalid_limit_is_refused(stub: Any, fields: dict[str, Any], field: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await put(stub, **fields)
-    assert (told.code, told.reason, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", field)
+    assert (error.code, error.reason, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", field)
     assert await listed(stub) == []
 
 
 async def test_a_value_out_of_range_is_refused_with_the_range(stub: Any) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await put(stub, scope=TENANT, name="a", weight=101)
-    assert told.message.endswith("101 is not 1–100")
+    assert error.message.endswith("101 is not between 1 and 100")
 
 
 async def test_an_invalid_name_cannot_be_deleted_and_an_empty_request_id_is_refused(stub: Any) -> None:
@@ -136,15 +136,15 @@ async def test_an_invalid_name_cannot_be_deleted_and_an_empty_request_id_is_refu
         (limit_pb2.DeleteLimitRequest(scope=QUEUE), "name"),
         (limit_pb2.DeleteLimitRequest(scope=QUEUE, name="a", request_id=""), "request_id"),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await stub.DeleteLimit(request)
-        assert told.field == field
+        assert error.field == field
 
 
 async def test_a_job_reports_its_concurrency_key_and_is_throttled_by_it(api: Api) -> None:
     await create(api, 5, concurrency_key="db", concurrency_limit=2)
-    answer = await api.jobs.GetJob(job_pb2.GetJobRequest(id=1))
-    assert (answer.job.concurrency_key, answer.job.concurrency_limit) == ("db", 2)
+    response = await api.jobs.GetJob(job_pb2.GetJobRequest(id=1))
+    assert (response.job.concurrency_key, response.job.concurrency_limit) == ("db", 2)
     assert len(api.core.lease(api.core.open_session()).executions) == 2
 
 
@@ -159,9 +159,9 @@ async def test_a_job_reports_its_concurrency_key_and_is_throttled_by_it(api: Api
 )
 async def test_a_key_and_its_limit_go_together(api: Api, fields: dict[str, Any], field: str) -> None:
     job = job_pb2.Job(handler="h", run_at=Timestamp(seconds=1), **fields)
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job, request_id="k"))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, f"job.{field}")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, f"job.{field}")
 
 
 async def test_the_client_puts_lists_and_deletes_limits(api: Api) -> None:

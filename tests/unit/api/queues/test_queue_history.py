@@ -65,14 +65,14 @@ async def test_timings_are_proposed_rarely_and_never_when_idle(harness: Harness)
 
 
 async def test_a_history_needs_level_3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level_wait, "_PATIENCE_S", 0)
+    monkeypatch.setattr(level_wait, "_TIMEOUT_S", 0)
     async with running_api(tmp_path, level=levels.LEVEL_2) as api, Client([api.address]) as client:
         harness = Harness(client, api.core)
         await harness.create()
         api.core.succeed(harness.lease_after(seconds=0))
         before = api.core.machine.applied_index
         timings_loop(api.core).step(0, is_draining=False)
-        assert (api.core.machine.applied_index, bool(api.core.machine.tally.timings)) == (before, False)
+        assert (api.core.machine.applied_index, bool(api.core.machine.job_metrics.timings)) == (before, False)
         with pytest.raises(NodeTooOld):
             await client.queue_history("default")
 

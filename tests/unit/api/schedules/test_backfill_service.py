@@ -47,12 +47,12 @@ async def get(api: Api, backfill: int) -> backfill_pb2.Backfill:
 
 async def preview(api: Api, job: int, start_ms: int, end_ms: int) -> tuple[int, int]:
     request = backfill_pb2.PreviewBackfillRequest(job_id=job, start=at(start_ms), end=at(end_ms), read=LINEARIZABLE)
-    answer = await stub(api).PreviewBackfill(request)
-    return answer.total, answer.passed_over
+    response = await stub(api).PreviewBackfill(request)
+    return response.total, response.passed_over
 
 
 def run(api: Api, steps: int) -> list[int]:
-    """Scheduled times of what ran, each execution succeeding at once."""
+    """Runs what is due, with each execution succeeding at once. Returns the scheduled times."""
     ran: list[int] = []
     for _ in range(steps):
         api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
@@ -72,7 +72,7 @@ async def test_ticks_older_than_the_history_are_counted_as_passed_over(api: Api)
         api.core.succeed(api.core.lease(api.core.open_session()))
     api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100, executions=1)))
     end_ms = api.core.now_ms
-    # Nobody can tell whether these ran before the one that is still there.
+    # It is unknown whether the ticks before the oldest retained execution have run.
     assert await preview(api, job, START_MS - DAY_MS, end_ms) == (27, 27)
     made = await create(api, asked(job, end_ms=end_ms))
     assert run(api, 3) == []
@@ -116,7 +116,7 @@ async def test_ticks_in_the_overlap_queue_are_not_counted_as_to_be_run(api: Api)
     for _ in range(4):
         api.core.now_ms += HOUR_MS
         api.core.fire()
-    # One is ready and three wait for it.
+    # One execution is ready, and three ticks are queued behind it.
     end_ms = api.core.now_ms + 1
     assert await preview(api, job, START_MS - HOUR_MS, end_ms) == (6, 4)
     made = await create(api, asked(job, START_MS - HOUR_MS, end_ms))
@@ -129,21 +129,21 @@ async def test_a_cancelled_job_cannot_be_backfilled(api: Api) -> None:
     job = await create_job(api)
     await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job))
     for call in (preview(api, job, START_MS - DAY_MS, START_MS), create(api, asked(job))):
-        async with refused() as told:
+        async with refused() as error:
             await call
-        assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+        assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
 
 
 async def test_the_same_request_id_makes_one_backfill_and_there_is_one_at_a_time(api: Api) -> None:
     job = await create_job(api)
     made = await create(api, asked(job), request_id="once")
     assert await create(api, asked(job), request_id="once") == made
-    async with refused() as told:
+    async with refused() as error:
         await create(api, asked(job, priority=1), request_id="once")
-    assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
+    async with refused() as error:
         await create(api, asked(job))
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
     request = backfill_pb2.CancelBackfillRequest(id=made.id)
     for _ in range(2):
         cancelled = (await stub(api).CancelBackfill(request)).backfill
@@ -161,13 +161,13 @@ async def test_the_same_request_id_makes_one_backfill_and_there_is_one_at_a_time
 async def test_a_range_with_too_many_ticks_is_refused_with_the_latest_allowed_end(api: Api) -> None:
     job = await create_job(api, cron=job_pb2.Cron(expression="* * * * *"))
     start_ms = START_MS - 100 * DAY_MS
-    async with refused() as told:
+    async with refused() as error:
         await preview(api, job, start_ms, START_MS)
-    assert (told.code, told.field, told.metadata["limit"]) == (grpc.StatusCode.INVALID_ARGUMENT, "end", "100000")
-    assert "100,000" in told.message
-    async with refused() as told:
+    assert (error.code, error.field, error.metadata["limit"]) == (grpc.StatusCode.INVALID_ARGUMENT, "end", "100000")
+    assert "100,000" in error.message
+    async with refused() as error:
         await create(api, asked(job, start_ms))
-    assert told.field == "backfill.end"
+    assert error.field == "backfill.end"
 
 
 @pytest.mark.parametrize(
@@ -187,22 +187,22 @@ async def test_a_range_with_too_many_ticks_is_refused_with_the_latest_allowed_en
 async def test_bad_requests_name_their_field(api: Api, fields: dict[str, Any], field: str) -> None:
     job = await create_job(api)
     values = {"job_id": job, "start": at(START_MS - DAY_MS), "end": at(START_MS), **fields}
-    async with refused() as told:
+    async with refused() as error:
         await create(api, backfill_pb2.Backfill(**values))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 async def test_a_missing_job_or_a_one_off_is_refused(api: Api) -> None:
     once = await create_job(api, cron=None, run_at=at(START_MS))
-    async with refused() as told:
+    async with refused() as error:
         await preview(api, once, START_MS - DAY_MS, START_MS)
-    assert told.code == grpc.StatusCode.FAILED_PRECONDITION
-    async with refused() as told:
+    assert error.code == grpc.StatusCode.FAILED_PRECONDITION
+    async with refused() as error:
         await create(api, asked(99))
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    async with refused() as error:
         await get(api, 99)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "BACKFILL_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "BACKFILL_NOT_FOUND")
 
 
 async def test_an_interval_has_no_ticks_to_backfill_after_its_end(api: Api) -> None:
@@ -214,9 +214,9 @@ async def test_an_interval_has_no_ticks_to_backfill_after_its_end(api: Api) -> N
     wanted = asked(job, START_MS - 1, api.core.now_ms)
     assert (await preview(api, job, START_MS - 1, api.core.now_ms))[0] == 5
     assert (await create(api, wanted)).total == 5
-    async with refused() as told:
+    async with refused() as error:
         await create(api, asked(job, START_MS + 5 * 60_000, api.core.now_ms))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "backfill.start")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "backfill.start")
 
 
 async def test_a_retry_gets_the_original_response_after_the_clock_was_set_back(api: Api) -> None:

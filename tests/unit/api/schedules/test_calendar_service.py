@@ -23,16 +23,16 @@ def holidays(*dates: str, name: str = "holidays", **fields: Any) -> calendar_pb2
 
 
 async def put(api: Api, calendar: calendar_pb2.Calendar) -> calendar_pb2.PutCalendarResponse:
-    answer: calendar_pb2.PutCalendarResponse = await stub(api).PutCalendar(
+    response: calendar_pb2.PutCalendarResponse = await stub(api).PutCalendar(
         calendar_pb2.PutCalendarRequest(calendar=calendar)
     )
-    return answer
+    return response
 
 
 async def create(api: Api, *calendars: job_pb2.CalendarUse) -> job_pb2.Job:
     job = job_pb2.Job(handler="h", name="j", cron=job_pb2.Cron(expression="0 9 * * *", calendars=calendars))
-    answer = await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
-    created: job_pb2.Job = answer.job
+    response = await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job))
+    created: job_pb2.Job = response.job
     return created
 
 
@@ -42,13 +42,13 @@ async def test_a_calendar_is_sorted_stored_and_read_back(api: Api) -> None:
         window = calendar.windows.add()
         window.start.FromSeconds(hour * 3_600)
         window.end.FromSeconds(hour * 3_600 + 60)
-    answer = await put(api, calendar)
-    assert answer.calendar.namespace == "default"
-    assert list(answer.calendar.dates) == ["2026-12-25", "2026-12-26"]
-    assert [window.start.seconds for window in answer.calendar.windows] == [3_600, 10_800]
-    read = job_pb2.ReadOptions(min_index=answer.index)
+    response = await put(api, calendar)
+    assert response.calendar.namespace == "default"
+    assert list(response.calendar.dates) == ["2026-12-25", "2026-12-26"]
+    assert [window.start.seconds for window in response.calendar.windows] == [3_600, 10_800]
+    read = job_pb2.ReadOptions(min_index=response.index)
     found = await stub(api).GetCalendar(calendar_pb2.GetCalendarRequest(name="holidays", read=read))
-    assert found.calendar == answer.calendar
+    assert found.calendar == response.calendar
 
 
 async def test_a_window_until_the_end_of_time_is_put(api: Api) -> None:
@@ -56,8 +56,8 @@ async def test_a_window_until_the_end_of_time_is_put(api: Api) -> None:
     window = calendar.windows.add()
     window.start.FromSeconds(253_402_300_800 - limits.CALENDAR_WINDOW_MAX_MS // 1000)
     window.end.seconds, window.end.nanos = 253_402_300_799, 999_999_999
-    answer = await put(api, calendar)
-    assert answer.calendar.windows[0].end.ToJsonString() == "9999-12-31T23:59:59.999Z"
+    response = await put(api, calendar)
+    assert response.calendar.windows[0].end.ToJsonString() == "9999-12-31T23:59:59.999Z"
 
 
 async def test_calendars_are_listed_page_by_page(api: Api) -> None:
@@ -74,15 +74,15 @@ async def test_calendars_are_listed_page_by_page(api: Api) -> None:
         if not token:
             break
     assert names == ["a", "b", "c"]
-    async with refused() as told:
+    async with refused() as error:
         await stub(api).ListCalendars(calendar_pb2.ListCalendarsRequest(page_token="x.y"))
-    assert told.field == "page_token"
+    assert error.field == "page_token"
 
 
 async def test_a_job_uses_a_calendar_of_its_namespace(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, job_pb2.CalendarUse(calendar="holidays"))
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.cron.calendars[0].calendar")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.cron.calendars[0].calendar")
     first = await api.jobs.CreateJob(
         job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", cron=job_pb2.Cron(expression="0 9 * * *")))
     )
@@ -97,17 +97,17 @@ async def test_a_calendar_in_use_is_not_deleted(api: Api) -> None:
     await put(api, holidays("2026-12-25"))
     job = await create(api, job_pb2.CalendarUse(calendar="holidays"))
     delete = calendar_pb2.DeleteCalendarRequest(name="holidays")
-    async with refused() as told:
+    async with refused() as error:
         await stub(api).DeleteCalendar(delete)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "CALENDAR_IN_USE")
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "CALENDAR_IN_USE")
     await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=job.id))
     await stub(api).DeleteCalendar(delete)
-    async with refused() as told:
+    async with refused() as error:
         await stub(api).DeleteCalendar(delete)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "CALENDAR_NOT_FOUND")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "CALENDAR_NOT_FOUND")
+    async with refused() as error:
         await stub(api).GetCalendar(calendar_pb2.GetCalendarRequest(name="holidays"))
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "CALENDAR_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "CALENDAR_NOT_FOUND")
 
 
 async def test_a_concurrent_change_of_a_calendar_is_retried(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ def window(start_s: int, end_s: int) -> calendar_pb2.CalendarWindow:
         (holidays(windows=[window(5, 5)]), "calendar.windows[0].end", "the end must be later than the start"),
         (holidays(windows=[calendar_pb2.CalendarWindow()]), "calendar.windows[0].end", "later than the start"),
         (
-            # Until further notice: nothing would be left of a schedule, and its jobs be over.
+            # An open-ended window would exclude every tick, and so complete the jobs that use the calendar.
             holidays(windows=[window(0, limits.CALENDAR_WINDOW_MAX_MS // 1000 + 1)]),
             "calendar.windows[0].end",
             "at most 50 years",
@@ -162,10 +162,10 @@ def window(start_s: int, end_s: int) -> calendar_pb2.CalendarWindow:
 async def test_an_invalid_calendar_is_refused_with_its_field(
     api: Api, calendar: calendar_pb2.Calendar, field: str, said: str
 ) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await put(api, calendar)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
-    assert said in told.message
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert said in error.message
 
 
 async def test_an_h_of_an_update_follows_from_the_jobs_name(api: Api) -> None:
@@ -204,8 +204,8 @@ async def test_a_create_is_repeated_though_its_calendar_has_gone_since(api: Api)
 
     again = await api.jobs.CreateJob(request)
     assert (again.existed, again.job.id) == (True, created.job.id)
-    # Under another key it is another job, and its calendar is missing.
+    # With another request id this is a new job, whose calendar is missing.
     request.request_id = "r-2"
-    async with refused() as told:
+    async with refused() as error:
         await api.jobs.CreateJob(request)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.cron.calendars[0].calendar")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "job.cron.calendars[0].calendar")

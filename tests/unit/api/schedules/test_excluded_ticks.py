@@ -1,4 +1,4 @@
-"""What calendars leave out is told in the occurrence record."""
+"""ListOccurrences includes the ticks that calendars have excluded."""
 
 import threading
 from datetime import UTC, datetime, timedelta
@@ -27,7 +27,7 @@ def at(time_ms: int) -> datetime:
 
 
 async def put(api: Api, *windows: tuple[int, int]) -> None:
-    """The calendar `closed`; times in ms."""
+    """Stores the calendar `closed`. Times are in milliseconds."""
     calendar = calendar_pb2.Calendar(name="closed")
     for start_ms, end_ms in windows:
         window = calendar.windows.add()
@@ -45,7 +45,10 @@ async def create(api: Api, expression: str, **fields: Any) -> int:
 
 
 async def record(api: Api, job: int, page_size: int = 0) -> list[tuple[int, int, int]]:
-    """(first time, last time, reason or 0) in hours since the start, newest first, over all pages."""
+    """Returns (first time, last time, skip reason or 0) from all pages, newest first.
+
+    Times are hours since the start.
+    """
     request = execution_pb2.ListOccurrencesRequest(job_id=job, page_size=page_size)
     found = []
     while True:
@@ -144,7 +147,7 @@ async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:
         with searching() as threads:
             page = await api.executions.ListOccurrences(request)
         assert threads
-        assert threading.get_ident() not in threads, "other calls have their turn"
+        assert threading.get_ident() not in threads, "the search must not run on the event loop"
         assert sum(one.count for one in page.occurrences) <= 3_600
         count += sum(one.count for one in page.occurrences)
         pages += 1
@@ -170,7 +173,7 @@ async def test_a_page_evaluates_a_bounded_number_of_ticks_however_few_are_exclud
         page = await api.executions.ListOccurrences(request)
         counts.append(sum(one.count for one in page.occurrences if one.skipped == CALENDAR))
         request.page_token = page.next_page_token
-    # An hour of each day.
+    # The calendar excludes one hour of each day.
     assert counts == [180, 180, 180, 0]
 
 

@@ -1,4 +1,4 @@
-"""Recurring schedules as callers write them: what is stored, what is refused, what differs."""
+"""Recurring schedules: their stored form, their validation, and the comparison of two schedules."""
 
 from typing import Any
 
@@ -27,7 +27,7 @@ def cron_job(name: str = "nightly", **fields: Any) -> job_pb2.Job:
 
 
 def calendar_row(_namespace: str, name: str) -> bytes | None:
-    """One calendar with the first ten years from 2020 on, of version 7."""
+    """Returns the row of a calendar, at version 7, that covers ten years from 2020."""
     if name != "decade":
         return None
     calendar = calendar_pb2.Calendar(namespace="default", name=name)
@@ -125,7 +125,7 @@ REFUSED: list[tuple[dict[str, Any], str, str]] = [
     ({"more_expressions": ["0 3 * * *"] * 32}, "more_expressions", "32 are too many; at most 31 are allowed"),
     ({"exclude": ["0 0 31 2 *"]}, "exclude[0]", "never fires"),
     ({"exclude": ["* * * * 0"] * 33}, "exclude", "33 are too many"),
-    ({"exclude": ["* * * * *"]}, "exclude", "never fires: everything is left out"),
+    ({"exclude": ["* * * * *"]}, "exclude", "never fires: every tick is excluded"),
     (
         {"expression": "* * * * * *", "exclude": ["0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 * 1-11 *"]},
         "exclude",

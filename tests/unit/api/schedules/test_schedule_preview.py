@@ -1,4 +1,4 @@
-"""When a job would run, asked for without registering it."""
+"""PreviewSchedule shows when a job would run, without creating the job."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -92,6 +92,6 @@ async def test_an_invalid_job_is_refused(api: Api) -> None:
         (job_pb2.PreviewScheduleRequest(), "job"),
         (job_pb2.PreviewScheduleRequest(job=job, count=1_001), "count"),
     ):
-        async with refused() as told:
+        async with refused() as refusal:
             await api.jobs.PreviewSchedule(request)
-        assert told.field == field
+        assert refusal.field == field

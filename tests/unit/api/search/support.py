@@ -1,4 +1,4 @@
-"""Times and failures for the tests of searches."""
+"""Helpers that create failed executions for the search tests."""
 
 from datetime import UTC, datetime, timedelta
 

@@ -1,4 +1,4 @@
-"""Page sizes and tokens: what went in comes out, and whatever is not a token of this list is refused with its field."""
+"""Page sizes and tokens: positions round-trip, and anything that is not a token of this list is refused."""
 
 import base64
 
@@ -71,5 +71,5 @@ def test_the_audit_refuses_a_token_of_the_failure_groups() -> None:
 
 @pytest.mark.parametrize("token", [".", ".AA"])
 def test_a_text_token_needs_its_header(token: str) -> None:
-    with pytest.raises(InvalidField, match="earlier answer"):
+    with pytest.raises(InvalidField, match="earlier response"):
         decode_text_token(token, Listing.QUEUES, b"")

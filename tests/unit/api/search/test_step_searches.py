@@ -1,4 +1,4 @@
-"""Workflows' steps in lists: their names, the search for them, and the filter for recurring jobs."""
+"""Workflow steps in lists: their names, searching for them, and the filter for recurring jobs."""
 
 import asyncio
 import shlex
@@ -33,7 +33,7 @@ async def client(api: Api) -> AsyncIterator[Client]:
         await client.create("etl", run_at=later)
         api.core.now_ms += 60_000
         api.core.fire()
-        fail_next(api, "shop.GatewayError", "gateway answered 502")
+        fail_next(api, "shop.GatewayError", "gateway returned 502")
         api.core.machine.commit()
         yield client
 
@@ -101,5 +101,5 @@ async def test_the_command_line_names_and_finds_steps(api: Api) -> None:
     assert [row.split()[0] for row in (await run("job list --recurring")).splitlines()[1:]] == ["2", "3", "4"]
     shown = await run("failures --search prices --search-steps")
     assert "daily-import / prices" in shown
-    assert "gateway answered 502" in shown
+    assert "gateway returned 502" in shown
     assert "would replay 1 dead letter" in await run(shown.partition("  raftsched ")[2] + " --dry-run")

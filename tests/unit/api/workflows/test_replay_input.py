@@ -1,4 +1,4 @@
-"""A replay reads the results of its upstreams, and its success counts for its followers."""
+"""A replay reads the results of its upstreams, and its success counts for its downstream jobs."""
 
 import pytest
 
@@ -39,7 +39,7 @@ async def test_a_tick_that_succeeds_together_with_a_replay_is_not_counted_as_ski
     await sdk.replay([1])
     api.core.succeed(lease(api))
     assert run_all(api) == [("join", 60)]
-    assert {outcome for _, outcome, _ in api.core.machine.tally.occurrences.read(api.core.now_ms)} == {
+    assert {outcome for _, outcome, _ in api.core.machine.job_metrics.occurrences.read(api.core.now_ms)} == {
         "dead_letter",
         "succeeded",
     }
@@ -57,5 +57,5 @@ async def test_a_tick_that_a_replay_revives_without_success_counts_as_one_skip(a
     await sdk.replay([*first.executions])
     api.core.succeed(api.core.lease(session))
     api.core.fail(second)
-    counted = api.core.machine.tally.occurrences.read(api.core.now_ms)
+    counted = api.core.machine.job_metrics.occurrences.read(api.core.now_ms)
     assert sum(counted["default", "skipped", "upstream"].buckets) == 1

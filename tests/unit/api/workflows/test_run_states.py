@@ -1,4 +1,4 @@
-"""A run is SUCCEEDED only if every step is known to be, ends when nothing can start, and can be held at any time."""
+"""A run is SUCCEEDED only if every step succeeded, ends when no step can start, and can be paused at any time."""
 
 from dataclasses import replace
 from typing import Any
@@ -38,7 +38,7 @@ async def create(sdk: Client, *steps: Node) -> None:
 
 
 async def run(sdk: Client, minute: int | None = None) -> str:
-    """The state of a run, and of its steps."""
+    """Returns the state of a run and the states of its steps."""
     found = await sdk.workflow_run("etl", None if minute is None else START + minute * MINUTE, linearizable=True)
     return f"{found.state}: {' '.join(node.state for node in found.nodes)}"
 

@@ -1,4 +1,4 @@
-"""A wait for an UPSTREAM_FAILED job goes on exactly while replays under way may bring the job back."""
+"""A wait for an UPSTREAM_FAILED job continues exactly as long as replays in progress may still let the job run."""
 
 import asyncio
 

@@ -177,7 +177,7 @@ async def test_a_replaced_one_off_runs_only_in_its_new_form(api: Api, sdk: Clien
 async def test_a_workflow_from_level_1_is_listed_and_later_managed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._PATIENCE_S", 0.0)
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
     async with running_api(tmp_path, level=1) as api, Client([api.address]) as sdk:
         await sdk.create_workflow(etl().nodes)
         run_all(api, 60, failing=["load"])

@@ -39,7 +39,7 @@ async def states(api: Api, workflow: int) -> dict[str, str]:
 
 
 def run(api: Api, *, fail: bool = False) -> list[int]:
-    """Runs what is ready; the jobs that ran."""
+    """Runs everything that is ready, and returns the jobs that ran."""
     api.core.fire()
     leased = api.core.lease(api.core.open_session())
     (api.core.fail if fail else api.core.succeed)(leased)
@@ -50,9 +50,9 @@ async def test_a_workflow_may_be_as_large_as_a_batch(api: Api) -> None:
     payload = bytes(200 * 1024)
     created = await create(api, *[node(f"n-{number}", payload=payload) for number in range(20)])
     assert len(created.job_ids) == 20
-    async with refused() as told:
+    async with refused() as error:
         await create(api, *[node(f"n-{number}", payload=payload) for number in range(90)])
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "nodes[81].job.payload")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "nodes[81].job.payload")
 
 
 async def test_a_job_depends_on_existing_ones(api: Api) -> None:
@@ -64,9 +64,9 @@ async def test_a_job_depends_on_existing_ones(api: Api) -> None:
     assert not join.HasField("next_run_time")
     assert run(api) == [first.id]
     assert run(api) == [join.id]
-    told = (await api.jobs.GetJob(job_pb2.GetJobRequest(read=NOW, id=join.id))).job
-    assert told.state == job_pb2.JOB_STATE_SUCCEEDED
-    assert told.WhichOneof("schedule") == "dependencies"
+    reported = (await api.jobs.GetJob(job_pb2.GetJobRequest(read=NOW, id=join.id))).job
+    assert reported.state == job_pb2.JOB_STATE_SUCCEEDED
+    assert reported.WhichOneof("schedule") == "dependencies"
     executions = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(read=NOW, job_id=join.id))
     assert [found.cause for found in executions.executions] == [execution_pb2.EXECUTION_CAUSE_DEPENDENCY]
 
@@ -90,12 +90,12 @@ async def test_the_same_dependencies_twice_are_one_job_and_others_are_a_conflict
 
     created = await ask(*ids)
     assert (await ask(*ids)).job.id == created.job.id
-    # Two ways to say the same.
+    # Two equivalent ways to write the request.
     assert (await ask(*ids, rule=job_pb2.DEPENDENCY_RULE_ALL_SUCCESS)).existed
     for upstreams, rule, differs in ((ids[:1], 0, "dependencies"), (ids, 2, "dependencies.rule")):
-        async with refused() as told:
+        async with refused() as error:
             await ask(*upstreams, rule=rule)
-        assert (told.code, told.metadata["differs"]) == (grpc.StatusCode.ALREADY_EXISTS, differs)
+        assert (error.code, error.metadata["differs"]) == (grpc.StatusCode.ALREADY_EXISTS, differs)
 
 
 @pytest.mark.parametrize(
@@ -109,9 +109,9 @@ async def test_the_same_dependencies_twice_are_one_job_and_others_are_a_conflict
     ],
 )
 async def test_bad_dependencies_are_refused_by_name(api: Api, ids: list[int], rule: int, field: str) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create_dependent(api, *ids, rule=rule)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
 
 @pytest.mark.parametrize(
@@ -128,9 +128,9 @@ async def test_bad_dependencies_are_refused_by_name(api: Api, ids: list[int], ru
     ],
 )
 async def test_inapplicable_settings_of_a_dependent_job_are_refused(api: Api, fields: dict[str, object]) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create_dependent(api, 1, **fields)
-    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, f"job.{next(iter(fields))}")
+    assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, f"job.{next(iter(fields))}")
 
 
 async def test_a_dependent_job_can_be_updated_except_for_its_dependencies(api: Api) -> None:
@@ -151,9 +151,9 @@ async def test_a_dependent_job_can_be_updated_except_for_its_dependencies(api: A
         ("run_at", {"run_at": {"seconds": 1}}),
         ("cron", {"cron": cron()}),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await change(name, **fields)
-        assert told.code in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION)
+        assert error.code in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.FAILED_PRECONDITION)
     assert run(api) == [first.id]
     api.core.fire()
     leased = api.core.lease(api.core.open_session())
@@ -161,7 +161,7 @@ async def test_a_dependent_job_can_be_updated_except_for_its_dependencies(api: A
 
 
 async def test_a_dependent_job_has_an_overlap_policy(api: Api) -> None:
-    """It matters where one of the jobs that it waits for recurs."""
+    """The policy matters if one of the job's upstreams is recurring."""
     ticks = (await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", cron=cron())))).job
     usual = await create_dependent(api, ticks.id)
     assert (usual.overlap, usual.overlap_limit) == (job_pb2.OVERLAP_POLICY_ALLOW, 0)
@@ -194,9 +194,9 @@ async def test_a_dependent_job_can_be_cancelled_and_deleted_but_not_triggered(ap
         (api.jobs.TriggerJob, job_pb2.TriggerJobRequest(id=join.id)),
         (api.jobs.RescheduleJob, job_pb2.RescheduleJobRequest(id=join.id, run_at={"seconds": 1})),
     ):
-        async with refused() as told:
+        async with refused() as error:
             await call(request)
-        assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
+        assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "JOB_STATE_FORBIDS")
     below = await create_dependent(api, join.id, rule=job_pb2.DEPENDENCY_RULE_NONE_FAILED)
     cancelled = await api.jobs.CancelJob(job_pb2.CancelJobRequest(id=join.id))
     assert cancelled.job.state == job_pb2.JOB_STATE_CANCELLED
@@ -206,10 +206,10 @@ async def test_a_dependent_job_can_be_cancelled_and_deleted_but_not_triggered(ap
 
 
 async def test_an_unknown_upstream_is_not_found(api: Api) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create_dependent(api, 77)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
-    assert (told.field, told.metadata["job_id"]) == ("job.dependencies.job_ids[0]", "77")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND")
+    assert (error.field, error.metadata["job_id"]) == ("job.dependencies.job_ids[0]", "77")
 
 
 async def test_a_workflow_is_created_whole_and_runs_in_order(api: Api) -> None:
@@ -237,9 +237,9 @@ async def test_a_workflow_is_created_whole_and_runs_in_order(api: Api) -> None:
         "load": "DEAD_LETTER",
         "clean-up": "SUCCEEDED",
     }
-    told = (await api.jobs.GetJob(job_pb2.GetJobRequest(read=NOW, id=load))).job
-    assert told.workflow_id == created.workflow_id
-    assert list(told.dependencies.job_ids) == [extract]
+    reported = (await api.jobs.GetJob(job_pb2.GetJobRequest(read=NOW, id=load))).job
+    assert reported.workflow_id == created.workflow_id
+    assert list(reported.dependencies.job_ids) == [extract]
 
 
 async def test_a_workflow_is_read_in_pages(api: Api) -> None:
@@ -258,9 +258,9 @@ async def test_a_workflow_is_read_in_pages(api: Api) -> None:
     assert [item.job.id for item in found] == list(created.job_ids)
     assert [list(item.depends_on) for item in found] == [names[max(0, at - 2) : at] for at in range(7)]
     assert {item.rule for item in found[1:]} == {job_pb2.DEPENDENCY_RULE_ALL_SUCCESS}
-    async with refused() as told:
+    async with refused() as error:
         await api.workflows.GetWorkflow(workflow_pb2.GetWorkflowRequest(read=NOW, id=created.workflow_id + 1))
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "WORKFLOW_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "WORKFLOW_NOT_FOUND")
 
 
 async def test_a_repeated_request_creates_one_workflow(api: Api) -> None:
@@ -268,18 +268,18 @@ async def test_a_repeated_request_creates_one_workflow(api: Api) -> None:
     again = await create(api, node("a"), node("b", "a"), request_id="once")
     assert (again.workflow_id, list(again.job_ids), again.existed) == (first.workflow_id, list(first.job_ids), True)
     for changed in ([node("a"), node("c", "a")], [node("a"), node("b", "a", rule=2)], [node("b", "a"), node("a")]):
-        async with refused() as told:
+        async with refused() as error:
             await create(api, *changed, request_id="once")
-        assert (told.code, told.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
+        assert (error.code, error.reason) == (grpc.StatusCode.ALREADY_EXISTS, "IDEMPOTENCY_CONFLICT")
 
 
 async def test_10_000_nodes_are_created_at_once(api: Api) -> None:
     nodes = [node("top"), *(node(f"n{number}", "top") for number in range(1, 10_000))]
     created = await create(api, *nodes)
     assert len(created.job_ids) == 10_000
-    async with refused() as told:
+    async with refused() as error:
         await create(api, *nodes, node("more"))
-    assert (told.field, told.metadata["limit"]) == ("nodes", "10000")
+    assert (error.field, error.metadata["limit"]) == ("nodes", "10000")
 
 
 async def test_each_tick_of_recurring_roots_runs_the_whole_graph(api: Api) -> None:
@@ -327,10 +327,10 @@ async def test_each_tick_of_recurring_roots_runs_the_whole_graph(api: Api) -> No
 async def test_a_bad_workflow_is_refused_and_nothing_is_written(
     api: Api, nodes: list[workflow_pb2.WorkflowNode], field: str, path: str
 ) -> None:
-    async with refused() as told:
+    async with refused() as error:
         await create(api, *nodes)
-    assert (told.field, told.metadata.get("path", "")) == (field, path)
-    assert told.code in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.ALREADY_EXISTS)
+    assert (error.field, error.metadata.get("path", "")) == (field, path)
+    assert error.code in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.ALREADY_EXISTS)
     page = await api.jobs.ListJobs(job_pb2.ListJobsRequest(read=NOW))
     assert not page.jobs
 
@@ -355,9 +355,9 @@ async def test_a_result_is_read_from_an_execution_that_has_succeeded(api: Api) -
         return (await api.executions.GetResult(execution_pb2.GetResultRequest(read=NOW, execution_id=execution))).result
 
     assert [await result(with_result), await result(without)] == [b"42", b""]
-    async with refused() as told:
+    async with refused() as error:
         await result(unfinished)
-    assert (told.code, told.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "NO_RESULT")
-    async with refused() as told:
+    assert (error.code, error.reason) == (grpc.StatusCode.FAILED_PRECONDITION, "NO_RESULT")
+    async with refused() as error:
         await result(99)
-    assert (told.code, told.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")
+    assert (error.code, error.reason) == (grpc.StatusCode.NOT_FOUND, "EXECUTION_NOT_FOUND")
