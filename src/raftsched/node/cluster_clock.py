@@ -107,9 +107,7 @@ class ClusterClock:
 
     @property
     def was_just_set_back(self) -> bool:
-        """Whether `wall_ms` saw this machine's clock jump far back so recently that the peers may still confirm the
-        jump.
-        """
+        """Whether this machine's clock jumped far back so recently that the peers may still confirm the jump."""
         return self._clock.monotonic() - self._set_back_s < REPORT_LIFE_S
 
     @property

@@ -85,8 +85,8 @@ class Core:
     It is created on the event loop. `start` starts the thread, and `stop` ends it. The section comments below say on
     which thread each method is called.
 
-    Invariant: only the core thread calls engine methods that change anything. The event loop uses `post` for that, and
-    directly reads only single values, such as `is_leader`, which may be slightly stale.
+    Invariant: only the core thread changes Raft and the state. The event loop uses `post` for that. It reads directly
+    from the store, and from fields such as `is_leader`, whose values may be slightly stale.
 
     Invariant: futures are resolved only on the event loop, through `call_on_loop`. Calls keep their order in each
     direction.
@@ -230,10 +230,9 @@ class Core:
         return await future
 
     async def read_barrier(self) -> int:
-        """Waits until every write that was acknowledged anywhere before this call is applied here, and returns that
-        index.
+        """Waits until this node has applied every write that was acknowledged anywhere before this call.
 
-        Raises NoQuorum or TooManyRequests.
+        Returns the applied index. Raises NoQuorum or TooManyRequests.
         """
         future: asyncio.Future[int | None] = self._loop.create_future()
 
@@ -253,9 +252,7 @@ class Core:
         return index
 
     async def committed(self, index: int) -> None:
-        """Waits until the entries up to `index` are applied and committed to the store, so that read transactions see
-        them.
-        """
+        """Waits until the store has committed the entries up to `index`, so that read transactions see them."""
         future: asyncio.Future[None] = self._loop.create_future()
 
         def wait() -> None:
@@ -356,8 +353,10 @@ class Core:
         return await self._loop_callbacks.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
-        """Broadcasts a cancel request, or the worker's response, through the log, because the worker may be connected
-        to another node. Returns False if the cluster's level is too low for that.
+        """Broadcasts a cancel request, or the worker's response, to all nodes through the log.
+
+        The worker may be connected to another node than the caller. Returns False if the cluster's level is too low for
+        this command.
         """
         if self.machine.level < levels.LEVEL_2:
             return False

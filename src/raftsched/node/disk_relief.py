@@ -69,9 +69,7 @@ class DiskRelief:
 
 
 def advice(data_dir: Path) -> str:
-    """Returns instructions for the operator of a node that could not write, or "" if removing the ballast would not
-    help.
-    """
+    """Returns what to do about a node that could not write, or "" if removing the ballast would not help."""
     ballast = data_dir / BALLAST
     if not os.path.exists(ballast) or shutil.disk_usage(data_dir).free >= disk_space.allocated_bytes(ballast):
         return ""

@@ -41,8 +41,8 @@ class Usage(Protocol):
 class DiskReading(NamedTuple):
     """One measurement, in bytes.
 
-    `room` is the usable space: the disk's free space plus some of the free space inside the node's own files. `reserve`
-    is the threshold below which the disk is low.
+    `room` is the usable space: the disk's free space plus some of the free space inside the node's own files
+    (model/disk_room.py). `reserve` is the threshold below which the disk is low.
     """
 
     free: int

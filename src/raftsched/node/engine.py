@@ -333,8 +333,9 @@ class Engine:
             self._listener.session_ended(session)
 
     def _undo_orphan(self, result: Result) -> None:
-        """Undoes a result that nobody waits for, because its command was applied twice or timed out: releases the
-        lease, or closes the session.
+        """Releases the lease, or closes the session, of a result that nobody waits for.
+
+        That happens when a command was applied twice, or after it had timed out.
         """
         if isinstance(result, Leased) and result.executions:
             self.lease_loop.release_undelivered(result)

@@ -73,9 +73,7 @@ def origin_of(url: str) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether `host` is a loopback address or "localhost". No other name counts, because its DNS record
-    could change.
-    """
+    """Whether `host` is a loopback address or "localhost". Other names do not count, since DNS can change."""
     try:
         address = ip_address(host)
     except ValueError:

@@ -38,9 +38,7 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """The result of a repair: the names that were moved, their new directory (None if there were none), and their size
-    in bytes.
-    """
+    """The result of a repair: the moved names, their new directory (None if nothing moved), and their bytes."""
 
     directory: Path | None
     moved: tuple[str, ...]

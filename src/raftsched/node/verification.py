@@ -34,9 +34,7 @@ _CORRUPT = (cluster_pb2.VERIFICATION_STATE_DAMAGED, cluster_pb2.VERIFICATION_STA
 
 
 class _CancelledError(Exception):
-    """The scan was aborted: the node is stopping, a newer scan has begun, a snapshot arrived, or the disk is filling
-    up.
-    """
+    """The scan was aborted because of a stop, a newer scan, a snapshot installation, or a filling disk."""
 
 
 @dataclass(frozen=True, slots=True)

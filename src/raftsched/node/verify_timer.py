@@ -1,6 +1,4 @@
-"""Makes the leader start a verification periodically, so that one corrupt node is found before a second one
-is corrupt.
-"""
+"""Makes the leader start a verification periodically, so that a corrupt node is found before there is a second."""
 
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.internal.v1 import command_pb2

@@ -139,8 +139,10 @@ class ChangeRequests:
                 self._finish(pending, pending.not_ready_error or (OutcomeUnknown() if pending.sent_to else NoQuorum()))
 
     def fail_all(self, error: RaftschedError) -> None:
-        """Fails all requests. A request that was never sent gets `error`; any other gets OutcomeUnknown, because a
-        leader may still carry it out.
+        """Fails all requests.
+
+        A request that was never sent gets `error`. Any other gets OutcomeUnknown, because a leader may still carry it
+        out.
         """
         for pending in list(self._pending):
             self._finish(pending, OutcomeUnknown() if pending.sent_to else error)

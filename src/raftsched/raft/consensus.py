@@ -49,7 +49,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
     adds the fields that the library lacks, and posts the message through `Wire`.
 
     Invariant: between calls, `term`, `leader_id`, `is_leader` and `is_candidate` equal the library's private state.
-    Every method that can change that state ends with `_sync_role`.
+    `_sync_role` copies it after every message, tick and election.
 
     Invariant: `next_index`, `match_index` and `last_contact_s` have one key for each other member. The library changes
     their values, and `Replication` corrects them where a guard demands it.
@@ -234,9 +234,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self.receive(peer, later_term(term), f"node {peer} is in a later term")
 
     def make_timeout_now(self, peer: int) -> peer_pb2.PeerMessage | None:
-        """Returns the TimeoutNow message that transfers leadership to `peer`, or None while that voter
-        lacks entries.
-        """
+        """Returns the TimeoutNow that transfers leadership to `peer`, or None while that voter lacks entries."""
         self._call(self.transferLeadership, self._wire.nodes[peer])
         return next(iter(self._wire.take_drafts()), None)
 
@@ -273,9 +271,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
 
     def _sync_role(self, reason: str = "") -> None:
-        """Copies the library's term, role and leader if they have changed, logs the change, and calls
-        `on_role_changed`.
-        """
+        """Copies any change of the library's term, role or leader, logs it, and calls `on_role_changed`."""
         if (role := self._read_role()) == self._role:
             return
         was_leader, before = self.is_leader, (self.term, self.leader_id)

@@ -114,8 +114,9 @@ class Elections:
         return self._roster.is_voter and not self._needs_snapshot() and not self._consensus.is_leader
 
     def _begin_pre_vote(self) -> None:
-        """Asks the members whether they would vote for this node, so that a partitioned node does not raise
-        its term.
+        """Asks the members whether they would vote for this node.
+
+        This keeps a partitioned node from raising its term.
         """
         self._pre_votes = {}
         self._broadcast(self._request(self._consensus.term + 1, pre_vote=True))

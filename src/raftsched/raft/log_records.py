@@ -80,7 +80,7 @@ def key(index: int) -> bytes:
 
 def index_of(entry_key: Buffer) -> int:
     if len(entry_key) != _KEY.size:
-        raise StoreCorrupt(f"the log holds a key that is no index: {bytes(entry_key[:16]).hex()}")
+        raise StoreCorrupt(f"the log holds a key that is not an index: {bytes(entry_key[:16]).hex()}")
     return int(_KEY.unpack(entry_key)[0])
 
 

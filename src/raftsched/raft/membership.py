@@ -15,8 +15,9 @@ from raftsched.model.errors import StoreCorrupt
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One node, with its client address as "host:port". A non-voter is a learner: it receives every entry, but is not
-    part of any quorum.
+    """One node of the cluster, with its client address as "host:port".
+
+    A non-voter is a learner: it receives every entry, but is not part of any quorum.
     """
 
     node_id: int

@@ -202,9 +202,7 @@ class MembershipChanges:
 
     @property
     def is_stable(self) -> bool:
-        """Whether this leader has committed the membership and an entry of its term, and is not transferring
-        leadership.
-        """
+        """Whether the membership and an entry of this term are committed, and no transfer is in progress."""
         is_committed = self._journal.has_committed_in_term and self._roster.history.index <= self._log.commit_index
         return is_committed and self._leadership_transfer.target is None
 

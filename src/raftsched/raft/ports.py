@@ -65,8 +65,9 @@ class Background(Protocol):
     """Runs work in order, off the core thread if it can."""
 
     def submit(self, work: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
-        """Schedules `work`. Then `done(result, error)` is called on the core thread, by `poll` or before
-        this returns.
+        """Schedules `work`.
+
+        `done(result, error)` is then called on the core thread, by `poll` or before this returns.
         """
         ...
 
@@ -135,7 +136,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         """Sets this node's release. From now on, only peers that can run one of its levels are admitted."""
         self.release = release
 
-    def set_peers(self, addresses: Mapping[int, str], current_index: int, index: int) -> None:
+    def set_peers(self, addresses: Mapping[int, str], current_index: int, applied_index: int) -> None:
         """Sets the members' addresses by node id. This node may be among them.
 
         `current_index` is the log index of the membership in effect on this node. `applied_index` is that of the last

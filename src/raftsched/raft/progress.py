@@ -50,13 +50,14 @@ class CatchUp:
 
 @dataclass(slots=True)
 class Progress:
-    """The leader's view of one follower. It is created when the leadership or the membership begins.
+    """The leader's view of one follower. It is created when this node becomes leader, or when the follower is added.
 
     `mode` changes as follows:
     * PROBE -> REPLICATE: the follower accepts an AppendEntries (`on_accepted`).
-    * any mode -> PROBE: the follower refuses one, a send fails, the connection changes, or a snapshot is installed
-      (`become_probe`). In SNAPSHOT mode, replies to AppendEntries do not change the mode.
-    * any mode -> SNAPSHOT: the next entry for the follower has been compacted (`Snapshots.getTransmissionData`).
+    * any mode -> PROBE: the follower refuses one, entries cannot be sent, the connection changes, or a snapshot is
+      installed (`become_probe`). In SNAPSHOT mode, replies to AppendEntries do not change the mode.
+    * any mode -> SNAPSHOT: the follower's next entry has been compacted, or it asks for a snapshot
+      (`Snapshots.getTransmissionData`).
 
     `Replication` changes most fields. `Forwarding` and `ReadRounds` set the `awaited_` fields, and `Snapshots` sets
     `catch_up`.
@@ -110,9 +111,7 @@ class Progress:
         self.in_flight_bytes += size
 
     def on_message_sent(self, append: peer_pb2.AppendEntries, now_s: float) -> None:
-        """Records the commit index and the round that an AppendEntries carried, and starts timing it if none is being
-        timed.
-        """
+        """Records the commit index and round of a sent AppendEntries, and times it unless one is being timed."""
         last = append.prev_index + len(append.entries)
         if last >= append.commit_index:
             self.sent_commit = append.commit_index

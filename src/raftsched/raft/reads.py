@@ -110,9 +110,7 @@ class ReadBarriers:
         self._new = []
 
     def on_reply(self, request_number: int, index: int) -> None:
-        """Handles a ReadReply. Index 0 means that the node could not provide a read index; the request is retried
-        later.
-        """
+        """Handles a ReadReply. With index 0, the node had no read index, and the request is retried later."""
         while request_number in self._requested and index > 0:
             self._wait_until_applied(index, self._requested.pop(next(iter(self._requested))))
         self._drop_empty_requests()

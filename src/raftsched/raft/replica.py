@@ -43,7 +43,7 @@ _RESPONSES = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
 
 
 class Replica:
-    """The public face of this package. It owns the other parts, and routes messages and ticks to them.
+    """The entry point of this package. It owns the other parts, and routes messages and ticks to them.
 
     Every method is called on the core thread. None waits for the network. They wait for the disk only to commit the
     state, install a snapshot, read uncached entries, or flush a follower's log while flushes are quick.
@@ -279,9 +279,7 @@ class Replica:
 
     @property
     def round_trips_s(self) -> dict[int, float]:
-        """On the leader: each peer's last measured time from an AppendEntries to its reply, including the
-        peer's flush.
-        """
+        """On the leader: each peer's last time from an AppendEntries to its reply, including its flush."""
         return {peer: one.round_trip_s for peer, one in self._progress.items() if one.round_trip_s is not None}
 
     @property

@@ -219,9 +219,7 @@ class Replication:
         self.progress[peer].become_probe()
 
     def pass_response(self, peer: int, response: wire.Message) -> None:
-        """Passes a follower's response to the library, and corrects the time of last contact that the
-        library records.
-        """
+        """Passes a follower's response to the library, and corrects the library's time of last contact."""
         progress, last_contact_s = self.progress[peer], self._consensus.last_contact_s
         self._consensus.receive(peer, response)
         progress.responded_s = last_contact_s[peer]

@@ -45,9 +45,7 @@ class Roster:
         return self._transport.seen_membership_index > self.history.index
 
     def electors(self, log: RaftLog) -> frozenset[int]:
-        """Returns the nodes to ask for votes and terms: the members, and any voter whose removal is not
-        committed yet.
-        """
+        """Returns the nodes to ask for votes and terms: the members, and any voter with an uncommitted removal."""
         return self.history.possible_voters(log.commit_index)
 
     def load(self, machine: StateMachine, log: RaftLog) -> None:

@@ -87,8 +87,10 @@ class Snapshots:
         return None if chunk is None else (chunk, chunk.offset == 0, False)
 
     def cancelTransmisstion(self, node: PeerNode) -> None:
-        """Does nothing. The library calls this for each peer that seems disconnected, and `Wire` connects only one peer
-        at a time. `Replica` stops a transfer on a real disconnect.
+        """Does nothing: `Replica` stops a transfer when the peer really disconnects.
+
+        The library calls this for each peer that seems disconnected, and `Wire` shows it only one connected peer at a
+        time.
         """
 
     def resume(self, peer: int) -> None:

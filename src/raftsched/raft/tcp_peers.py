@@ -37,13 +37,11 @@ _MAX_SHOWN_CHARS = 100
 
 @dataclass(frozen=True, slots=True)
 class _Members:
-    """The arguments of the last `set_peers`, as one immutable value, so that dialer threads can read it
-    without a lock.
-    """
+    """The arguments of the last `set_peers`. It is immutable, so dialer threads can read it without a lock."""
 
     addresses: Mapping[int, str]
     current_index: int
-    index: int
+    applied_index: int
 
 
 @dataclass(slots=True, eq=False)
@@ -233,8 +231,8 @@ class TcpPeers(PeerTransport):
         while self._unflushed:
             self._flush_outbound(self._unflushed.pop())
 
-    def set_peers(self, addresses: Mapping[int, str], current_index: int, index: int) -> None:
-        self._members = _Members(dict(addresses), current_index, index)
+    def set_peers(self, addresses: Mapping[int, str], current_index: int, applied_index: int) -> None:
+        self._members = _Members(dict(addresses), current_index, applied_index)
         self._sync_connections()
 
     def set_release(self, release: Release) -> None:
@@ -451,7 +449,8 @@ class TcpPeers(PeerTransport):
             problem = f"node {hello.node} wanted to reach node {hello.to}, this is {self._node_id}"
         elif hello.node == self._node_id or not self._is_member_or_guest(hello):
             return peer_pb2.Refusal(
-                problem=f"node {hello.node} is not another member of this cluster", membership_index=self._members.index
+                problem=f"node {hello.node} is not another member of this cluster",
+                membership_index=self._members.applied_index,
             )
         elif self._is_duplicate_process(hello):
             problem = (
@@ -490,7 +489,7 @@ class TcpPeers(PeerTransport):
     def _is_member_or_guest(self, hello: peer_pb2.Hello) -> bool:
         """Whether the sender is a member or a guest, as defined on the class."""
         members = self._members
-        is_guest = hello.membership_index > members.index and hello.address
+        is_guest = hello.membership_index > members.applied_index and hello.address
         return hello.node in members.addresses or bool(is_guest)
 
     def _refuse(self, connection: PeerConnection, refusal: peer_pb2.Refusal) -> None:
@@ -533,5 +532,5 @@ class TcpPeers(PeerTransport):
         if refusal is None:
             inbound.connection.close()
         else:
-            refusal.membership_index = self._members.index
+            refusal.membership_index = self._members.applied_index
             self._refuse(inbound.connection, refusal)

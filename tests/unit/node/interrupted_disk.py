@@ -15,9 +15,7 @@ _STEPS = ("mkdir", "rename", "replace", "unlink", "rmdir", "fsync")
 
 
 class Killed(BaseException):
-    """A simulated kill. It is not an Exception, and every later file operation raises it again, so no
-    cleanup can run.
-    """
+    """A simulated kill. Every later file operation raises it again, so no cleanup can run."""
 
 
 class Disk:

@@ -90,7 +90,7 @@ def test_a_disk_that_is_nearly_full_is_warned_of_before_its_reserve_is_touched(
     assert watch.low_space_bytes is None
     assert (watch.full_disk is not None) == is_warned
     if watch.full_disk is not None:
-        assert watch.full_disk.room >> 20 == free_mib
+        assert watch.full_disk.available_bytes >> 20 == free_mib
 
 
 def test_peers_are_notified_of_each_change_and_the_disk_is_measured_once_a_second(store: Store) -> None:

@@ -1,6 +1,4 @@
-"""Replicas that run as in production: each with a core thread, a log on disk with a flush thread, and TCP
-on loopback.
-"""
+"""Replicas that run as in production: with a core thread, a log on disk, a flush thread, and TCP on loopback."""
 
 import asyncio
 import queue

@@ -1,6 +1,4 @@
-"""Hazards of pysyncobj's journal: no syncs, no checksums, replies before the write, and a commit index
-beyond the log.
-"""
+"""Hazards of pysyncobj's journal: no syncs, no checksums, early replies, and a commit index beyond the log."""
 
 import os
 import shutil

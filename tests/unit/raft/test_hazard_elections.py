@@ -1,6 +1,4 @@
-"""Hazards of pysyncobj in elections: duplicate votes count, no pre-vote, an isolated leader stays, and no
-safe reads.
-"""
+"""Hazards of pysyncobj in elections: duplicate votes, no pre-vote, an isolated leader that stays, unsafe reads."""
 
 from pathlib import Path
 

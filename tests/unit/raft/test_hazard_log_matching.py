@@ -1,6 +1,4 @@
-"""Hazards of pysyncobj in replication: it truncates matching entries, resends needlessly, and has no term
-in replies.
-"""
+"""Hazards of pysyncobj in replication: truncation of matching entries, needless resends, replies without a term."""
 
 from pathlib import Path
 

@@ -131,7 +131,7 @@ def test_a_recovering_node_does_not_lead_with_a_partial_log_in_which_it_was_the_
 # --- the leader of a recovering node ----------------------------------------------------------------------------------
 
 
-@pytest.barrier.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
+@pytest.mark.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
 def test_a_leader_that_needs_a_recovering_node_stays_only_if_that_node_knows_the_term(
     tmp_path: Path, stage: peer_pb2.RecoveryStage, stays: bool
 ) -> None:
@@ -166,7 +166,7 @@ def test_a_leader_does_not_transfer_leadership_to_a_recovering_node(tmp_path: Pa
 # --- whole clusters ---------------------------------------------------------------------------------------------------
 
 
-@pytest.barrier.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(3))
 def test_a_deposed_leader_commits_nothing_with_a_node_whose_disk_is_emptied_repeatedly(
     tmp_path: Path, seed: int
 ) -> None:
@@ -193,7 +193,7 @@ def test_a_deposed_leader_commits_nothing_with_a_node_whose_disk_is_emptied_repe
         assert not any(b"second" in node.machine.commands for node in cluster.up())
 
 
-@pytest.barrier.parametrize(
+@pytest.mark.parametrize(
     "settings", [{}, {"log_keep_entries": 2}, {"append_max_bytes": 1}], ids=["entries", "snapshot", "large entries"]
 )
 def test_a_node_recovers_while_another_of_five_is_down(tmp_path: Path, settings: dict[str, int]) -> None:
@@ -234,7 +234,7 @@ def test_a_voter_whose_removal_is_not_committed_is_asked_for_its_vote(tmp_path: 
         assert cluster.run_until(lambda: cluster.nodes[number].live.has_joined, 15)
 
 
-@pytest.barrier.parametrize("nodes", [1, 2])
+@pytest.mark.parametrize("nodes", [1, 2])
 def test_a_cluster_of_one_or_two_nodes_resumes_after_a_new_disk(tmp_path: Path, nodes: int) -> None:
     with closing(SimCluster(tmp_path, nodes=nodes, seed=1)) as cluster:
         wait_for_agreement(cluster).live.propose(b"a", 1)

@@ -71,8 +71,8 @@ class AlarmWatch:
         node = view.node_id
         if disk := view.full_disk:
             message = (
-                f"The disk of node {node} has room for {disk.room >> 20:,} MiB; new work is refused when most nodes"
-                f" have less than {disk.reserve >> 20:,} MiB."
+                f"The disk of node {node} has room for {disk.available_bytes >> 20:,} MiB; new work is refused when"
+                f" most nodes have less than {disk.reserve_bytes >> 20:,} MiB."
             )
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=node, message=message)
         first = min(self._certificates(), key=lambda one: one.expires_ms, default=None)

@@ -66,9 +66,7 @@ class SummaryWatch:
         return False
 
     def _is_unreported(self, rule: Rule, number: int) -> bool:
-        """Whether the dead letter with id `number` breaches the rule, while its job has no alert and no
-        later success.
-        """
+        """Whether dead letter `number` breaches the rule, while its job has no alert and no later success."""
         machine, view = self._machine, self._machine.view()
         dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
         job_key = keys.pack_id(dead_letter.job)
@@ -84,9 +82,7 @@ class SummaryWatch:
 
 
 def _calm_summaries(book: AlertIndex, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
-    """Yields the summaries that have no older open alert, and whose rules have stayed within their limits for a whole
-    window.
-    """
+    """Yields the summaries with no older open alert, whose rules have kept within their limits for a whole window."""
     for summary in book.by_job.get(keys.NO_JOB, {}).values():
         rule = book.rule_of(summary)
         if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:

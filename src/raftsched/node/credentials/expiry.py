@@ -48,8 +48,9 @@ def chain_expiry(use: str, path: Path, chain: list[Certificate]) -> tuple[Certif
 
 
 def ca_expiry(path: Path, bundle: list[Certificate], chain: list[Certificate]) -> tuple[CertificateExpiry, ...]:
-    """Returns the latest expiry among the CAs in `bundle` that issued `chain`, as a tuple of one, or () if there is
-    none. The bundle may also have unrelated CAs, or both an old CA and its replacement.
+    """Returns the latest expiry among the CAs in `bundle` that issued `chain`, as a tuple of at most one item.
+
+    The bundle may also have unrelated CAs, or both an old CA and its replacement.
     """
     names = {one.issuer for one in chain}
     ends_ms = [one.expires_ms for one in bundle if one.subject in names]
