@@ -23,20 +23,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Each of VIEWER, OPERATOR, EDITOR and ADMIN contains the one before.
+// VIEWER, OPERATOR, EDITOR and ADMIN are in ascending order: each includes the permissions of the roles before it.
 type Role int32
 
 const (
 	Role_ROLE_UNSPECIFIED Role = 0
-	// Reads.
+	// May read.
 	Role_ROLE_VIEWER Role = 1
-	// Pauses, resumes, triggers, retries, replays and cancels.
+	// May also pause, resume, trigger, retry, replay and cancel.
 	Role_ROLE_OPERATOR Role = 2
-	// Creates, changes and deletes.
+	// May also create, update and delete.
 	Role_ROLE_EDITOR Role = 3
-	// Manages grants, limits, alert channels, members and backups, and may act as a worker.
+	// May also manage grants, limits, alert channels, members and backups, and act as a worker.
 	Role_ROLE_ADMIN Role = 4
-	// Runs executions, claims dedup keys and reads results.
+	// May run executions, claim dedup keys and read results.
 	Role_ROLE_WORKER Role = 5
 )
 
@@ -93,7 +93,7 @@ const (
 	AccessMode_ACCESS_MODE_UNSPECIFIED AccessMode = 0
 	// Every caller may do everything.
 	AccessMode_ACCESS_MODE_OPEN AccessMode = 1
-	// Works like OPEN, but each node notes the callers that ENFORCE would refuse.
+	// Works like OPEN, but each node records the callers that ENFORCE would refuse; see ListRefusals.
 	AccessMode_ACCESS_MODE_OBSERVE AccessMode = 2
 	// Every call needs a role that allows it.
 	AccessMode_ACCESS_MODE_ENFORCE AccessMode = 3
@@ -150,7 +150,7 @@ const (
 	GrantKind_GRANT_KIND_TOKEN       GrantKind = 1
 	// The name is the subject of a client certificate, such as "CN=billing".
 	GrantKind_GRANT_KIND_CERTIFICATE GrantKind = 2
-	// The name is the one that a trusted proxy sends. "*" stands for every person without a grant of their own.
+	// The name is a user name that a trusted proxy sends. The name "*" matches every person who has no other grant.
 	GrantKind_GRANT_KIND_PERSON GrantKind = 3
 )
 
@@ -197,25 +197,26 @@ func (GrantKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_access_proto_rawDescGZIP(), []int{2}
 }
 
-// A role, and its holder.
+// A role that is given to a token, a client certificate or a person: the grantee.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unique in the cluster: 1–200 printable characters.
 	Name string    `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Kind GrantKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.GrantKind" json:"kind,omitempty"`
 	Role Role      `protobuf:"varint,3,opt,name=role,proto3,enum=raftsched.v1.Role" json:"role,omitempty"`
-	// All namespaces when empty.
+	// The namespace to which the role is restricted; all namespaces when empty.
 	Namespace string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The queues that the holder may serve or get code run on; "*" stands for all. When empty, a viewer, an operator and
-	// an admin of all namespaces get "*", and others get "default".
+	// The queues that the grantee may serve as a worker, or run jobs on; "*" means all queues. When empty, a viewer, an
+	// operator and an admin of all namespaces get "*", and other grantees get "default".
 	Queues []string `protobuf:"bytes,5,rep,name=queues,proto3" json:"queues,omitempty"`
-	// Unset: never.
+	// The grant never expires when this is unset.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// Up to 500 characters.
 	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
-	// The most calls a second that each node takes from the holder; 5,000 when 0.
+	// The maximum number of calls per second that each node accepts from the grantee; 5,000 when 0.
 	CallsPerS uint32 `protobuf:"varint,8,opt,name=calls_per_s,json=callsPerS,proto3" json:"calls_per_s,omitempty"`
-	// The most streams that the holder may have open at each node. When 0, that is 10,000 for a worker and otherwise 200.
+	// The maximum number of streams that the grantee may have open on each node. When 0, it is 10,000 for a worker and
+	// 200 for other roles.
 	Streams uint32 `protobuf:"varint,9,opt,name=streams,proto3" json:"streams,omitempty"`
 	// Output only.
 	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -328,10 +329,10 @@ type CreateGrantRequest struct {
 	Grant *Grant                 `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
 	// Sets the grant's expire_time, counted from now.
 	ExpiresIn *durationpb.Duration `protobuf:"bytes,2,opt,name=expires_in,json=expiresIn,proto3" json:"expires_in,omitempty"`
-	// The SHA-256 hash, in hexadecimal, of a token that the caller has made from at least 32 random bytes. When empty,
-	// the node makes the token.
+	// The SHA-256 hash, in hexadecimal, of a token that the caller has generated from at least 32 random bytes. When
+	// empty, the node generates the token.
 	TokenSha256 string `protobuf:"bytes,3,opt,name=token_sha256,json=tokenSha256,proto3" json:"token_sha256,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one name.
+	// Works like PauseJobRequest.request_id, scoped to the grant's name.
 	RequestId     *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,7 +399,7 @@ func (x *CreateGrantRequest) GetRequestId() string {
 type CreateGrantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Grant *Grant                 `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
-	// The token that the node has made. Nobody can show it again, so it is empty in the answer to a repeated request.
+	// The token that the node generated. It is returned only once, so it is empty in the response to a repeated request.
 	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -588,7 +589,7 @@ func (x *ListGrantsResponse) GetIndex() uint64 {
 type RevokeGrantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// If set, only a grant of this namespace is found.
+	// If set, the grant is revoked only if it belongs to this namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// See CreateGrantRequest.request_id.
 	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
@@ -818,7 +819,8 @@ func (x *WhoAmIResponse) GetIndex() uint64 {
 
 type SetAccessModeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ENFORCE needs an admin of all namespaces: a grant, or the admin token file of the node that is asked.
+	// To switch to ENFORCE, the caller must be an admin of all namespaces: through a grant, or through the admin token
+	// file of the node that it calls.
 	Mode AccessMode `protobuf:"varint,1,opt,name=mode,proto3,enum=raftsched.v1.AccessMode" json:"mode,omitempty"`
 	// Works like PauseJobRequest.request_id.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
@@ -964,7 +966,7 @@ type Refusal struct {
 	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	// Such as "CreateJob".
 	Call string `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
-	// The newest refusal's message.
+	// The error message of the latest refusal.
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`

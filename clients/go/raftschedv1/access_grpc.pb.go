@@ -31,18 +31,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-// Since 0.3.0.
+// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+// cluster level 3. Since 0.3.0.
 type AccessServiceClient interface {
-	// Gives a role to a new token, a certificate or a person.
+	// Creates a grant, which gives a role to a new token, a client certificate or a person.
 	CreateGrant(ctx context.Context, in *CreateGrantRequest, opts ...grpc.CallOption) (*CreateGrantResponse, error)
 	// Lists grants by name. Neither tokens nor their hashes are shown.
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsResponse, error)
-	// Removes a grant. Its open streams end.
+	// Removes a grant, and ends the streams that were opened with it.
 	RevokeGrant(ctx context.Context, in *RevokeGrantRequest, opts ...grpc.CallOption) (*RevokeGrantResponse, error)
-	// Tells the caller its own name, its role and the calls that it may make.
+	// Returns the caller's name, its role and the calls that it may make.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
-	// Switches the checks on or off, for the whole cluster.
+	// Turns access control on or off for the whole cluster.
 	SetAccessMode(ctx context.Context, in *SetAccessModeRequest, opts ...grpc.CallOption) (*SetAccessModeResponse, error)
 	// Lists the callers that this node has refused, or would have refused, since its start.
 	ListRefusals(ctx context.Context, in *ListRefusalsRequest, opts ...grpc.CallOption) (*ListRefusalsResponse, error)
@@ -120,18 +120,18 @@ func (c *accessServiceClient) ListRefusals(ctx context.Context, in *ListRefusals
 // All implementations must embed UnimplementedAccessServiceServer
 // for forward compatibility.
 //
-// Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-// Since 0.3.0.
+// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+// cluster level 3. Since 0.3.0.
 type AccessServiceServer interface {
-	// Gives a role to a new token, a certificate or a person.
+	// Creates a grant, which gives a role to a new token, a client certificate or a person.
 	CreateGrant(context.Context, *CreateGrantRequest) (*CreateGrantResponse, error)
 	// Lists grants by name. Neither tokens nor their hashes are shown.
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsResponse, error)
-	// Removes a grant. Its open streams end.
+	// Removes a grant, and ends the streams that were opened with it.
 	RevokeGrant(context.Context, *RevokeGrantRequest) (*RevokeGrantResponse, error)
-	// Tells the caller its own name, its role and the calls that it may make.
+	// Returns the caller's name, its role and the calls that it may make.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
-	// Switches the checks on or off, for the whole cluster.
+	// Turns access control on or off for the whole cluster.
 	SetAccessMode(context.Context, *SetAccessModeRequest) (*SetAccessModeResponse, error)
 	// Lists the callers that this node has refused, or would have refused, since its start.
 	ListRefusals(context.Context, *ListRefusalsRequest) (*ListRefusalsResponse, error)

@@ -23,7 +23,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The kinds below 20 are the conditions of rules. The others are the cluster's alarms, which need no rule.
+// The kinds up to SKIPPED (numbers below 20) are the conditions of rules. The others are cluster alarms, which need no
+// rule.
 type AlertKind int32
 
 const (
@@ -34,7 +35,7 @@ const (
 	AlertKind_ALERT_KIND_NEVER_STARTED AlertKind = 2
 	// An attempt has been running for longer than the threshold.
 	AlertKind_ALERT_KIND_RUNS_TOO_LONG AlertKind = 3
-	// The job was due longer ago than the threshold and has not succeeded since, whatever the cause.
+	// The job came due more than the threshold ago and has not succeeded since, whatever the cause.
 	AlertKind_ALERT_KIND_SILENT AlertKind = 4
 	// Several attempts in a row have failed.
 	AlertKind_ALERT_KIND_REPEATED_FAILURES AlertKind = 5
@@ -45,16 +46,17 @@ const (
 	AlertKind_ALERT_KIND_CERTIFICATE_EXPIRING AlertKind = 21
 	// A node's disk is nearly full.
 	AlertKind_ALERT_KIND_DISK_FULL AlertKind = 22
-	// So many disks are nearly full that new work is refused.
+	// New work is refused, because too many nodes' disks are nearly full.
 	AlertKind_ALERT_KIND_NO_NEW_WORK           AlertKind = 23
 	AlertKind_ALERT_KIND_TOO_MANY_DEAD_LETTERS AlertKind = 24
-	// The leader has not heard from a member for a minute.
+	// The leader has received nothing from a member for a minute.
 	AlertKind_ALERT_KIND_NODE_DOWN AlertKind = 25
 	// A member runs a release that is too old.
 	AlertKind_ALERT_KIND_NODE_BEHIND AlertKind = 26
-	// A clock is off, or the cluster's clock was set back.
+	// A node's clock is wrong, or the cluster's replicated clock was set back.
 	AlertKind_ALERT_KIND_CLOCK AlertKind = 27
-	// The answering node has no leader. This alarm is only listed: recording and delivering it would need a quorum.
+	// The node that serves the request has no leader. This alarm appears only in ListAlerts, because recording and
+	// delivering it would need a quorum.
 	AlertKind_ALERT_KIND_NO_QUORUM AlertKind = 28
 )
 
@@ -127,13 +129,13 @@ func (AlertKind) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_alert_proto_rawDescGZIP(), []int{0}
 }
 
-// The reason for an alert's end, where that is not the end of its cause.
+// The reason why an alert was resolved although its condition had not cleared.
 type AlertEnd int32
 
 const (
-	// The alert is open, its cause is over, or it ended before level 3.
+	// The alert is open, its condition has cleared, or it was resolved before the cluster reached level 3.
 	AlertEnd_ALERT_END_UNSPECIFIED AlertEnd = 0
-	// The job has succeeded, but its dead letters still wait.
+	// The job has succeeded since, but its dead letters have been neither replayed nor discarded.
 	AlertEnd_ALERT_END_JOB_SUCCEEDED AlertEnd = 1
 	// The job was cancelled, deleted or replaced.
 	AlertEnd_ALERT_END_JOB_ENDED AlertEnd = 2
@@ -188,15 +190,16 @@ type ChannelState int32
 
 const (
 	ChannelState_CHANNEL_STATE_UNSPECIFIED ChannelState = 0
-	// The channel has made no attempt since it was put.
+	// The channel has made no delivery attempt since it was created or replaced.
 	ChannelState_CHANNEL_STATE_UNTRIED ChannelState = 1
-	// The last message arrived.
+	// The last message was delivered.
 	ChannelState_CHANNEL_STATE_WORKING ChannelState = 2
-	// The last attempt failed, and the channel goes on trying.
+	// The last attempt failed, and the channel keeps retrying.
 	ChannelState_CHANNEL_STATE_FAILING ChannelState = 3
-	// The receiver has answered with Retry-After, so nothing is sent before retry_time.
+	// The receiver has responded with Retry-After, so nothing is sent before retry_time.
 	ChannelState_CHANNEL_STATE_THROTTLED ChannelState = 4
-	// The receiver has refused the channel for good. Messages wait until a test arrives or the channel is put again.
+	// The receiver has rejected the channel permanently. Messages stay queued until a test message is delivered or
+	// PutAlertChannel replaces the channel.
 	ChannelState_CHANNEL_STATE_STOPPED ChannelState = 5
 )
 
@@ -303,7 +306,7 @@ func (DeliveryState) EnumDescriptor() ([]byte, []int) {
 
 type Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identifies one breach: its two events carry the same id.
+	// Identifies one breach. The events that raise and resolve the alert carry the same id.
 	Id   uint64    `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind AlertKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.AlertKind" json:"kind,omitempty"`
 	// A sentence that describes the breach.
@@ -316,24 +319,26 @@ type Alert struct {
 	// The namespace and name of the rule; empty for a cluster alarm.
 	Namespace string `protobuf:"bytes,7,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Rule      string `protobuf:"bytes,8,opt,name=rule,proto3" json:"rule,omitempty"`
-	// 0 for a cluster alarm, and for the alert that stands for all further jobs when many breach a rule at once.
+	// 0 for a cluster alarm, and for a summary alert. A summary alert covers the remaining jobs when too many breach a
+	// rule at once to be reported one by one.
 	JobId   uint64 `protobuf:"varint,9,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	JobName string `protobuf:"bytes,10,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
-	// The execution that caused the alert, if any. When it is dealt with, another that keeps the alert open takes its place.
+	// The execution that caused the alert, if any. If this execution stops breaching the rule while another keeps the
+	// alert open, the field changes to the other execution.
 	ExecutionId uint64 `protobuf:"varint,11,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The job's queue, or the stalled queue.
 	Queue   string `protobuf:"bytes,12,opt,name=queue,proto3" json:"queue,omitempty"`
 	Handler string `protobuf:"bytes,13,opt,name=handler,proto3" json:"handler,omitempty"`
 	// The node that an alarm is about, if any.
 	Node uint32 `protobuf:"varint,14,opt,name=node,proto3" json:"node,omitempty"`
-	// The time from which the threshold counted.
+	// The time from which the threshold was measured.
 	SinceTime  *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
 	SkipReason SkipReason             `protobuf:"varint,16,opt,name=skip_reason,json=skipReason,proto3,enum=raftsched.v1.SkipReason" json:"skip_reason,omitempty"`
 	// Only for REPEATED_FAILURES.
 	Failures uint32 `protobuf:"varint,17,opt,name=failures,proto3" json:"failures,omitempty"`
-	// The start of the execution's last error.
+	// The first part of the execution's latest error.
 	Error string `protobuf:"bytes,18,opt,name=error,proto3" json:"error,omitempty"`
-	// Set if the job is a step of a workflow, from level 3 on. A workflow may have no name.
+	// Set if the job is a step of a workflow, from cluster level 3 on. workflow_name is empty for an unnamed workflow.
 	WorkflowId    uint64   `protobuf:"varint,19,opt,name=workflow_id,json=workflowId,proto3" json:"workflow_id,omitempty"`
 	WorkflowName  string   `protobuf:"bytes,20,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
 	StepName      string   `protobuf:"bytes,21,opt,name=step_name,json=stepName,proto3" json:"step_name,omitempty"`
@@ -526,7 +531,8 @@ func (x *Alert) GetEnd() AlertEnd {
 	return AlertEnd_ALERT_END_UNSPECIFIED
 }
 
-// A rule watches the jobs of its namespace that match all of job_id, job_name, labels, queue and handler that are set.
+// A rule watches the jobs in its namespace that match every selector that is set: job_id, job_name, labels, queue and
+// handler.
 type AlertRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty means "default".
@@ -544,7 +550,8 @@ type AlertRule struct {
 	Threshold *durationpb.Duration `protobuf:"bytes,9,opt,name=threshold,proto3" json:"threshold,omitempty"`
 	// For REPEATED_FAILURES: the number of failed attempts in a row, up to 100. 0 means 3.
 	Failures uint32 `protobuf:"varint,10,opt,name=failures,proto3" json:"failures,omitempty"`
-	// For SKIPPED. Empty means OVERLAP, CATCH_UP, START_DEADLINE and UPSTREAM: the skips that nobody asked for.
+	// For SKIPPED: the reasons that raise an alert. Empty means OVERLAP, CATCH_UP, START_DEADLINE and UPSTREAM, which are
+	// the skips that no user requested.
 	SkipReasons []SkipReason `protobuf:"varint,11,rep,packed,name=skip_reasons,json=skipReasons,proto3,enum=raftsched.v1.SkipReason" json:"skip_reasons,omitempty"`
 	// Up to 10 channels. Without any, the alerts appear only in ListAlerts and the change feed.
 	Channels      []string `protobuf:"bytes,12,rep,name=channels,proto3" json:"channels,omitempty"`
@@ -671,17 +678,18 @@ type AlertChannel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1–128 letters, digits, dots, hyphens and underscores.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answers show only the scheme, host and port, because many services put a token in the path.
+	// Responses show only the scheme, host and port, because many services put a token in the path.
 	Url string `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
-	// Input only. A URL needs this or secret_file. Signs the messages: "whsec_" and the base64 of 24 to 64 random
-	// bytes.
+	// Input only. The key that signs webhook messages: "whsec_" followed by the base64 of 24 to 64 random bytes. A
+	// channel with a URL needs this field or secret_file.
 	Secret string `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	Email  string `protobuf:"bytes,4,opt,name=email,proto3" json:"email,omitempty"`
-	// The channel also gets the cluster's alarms.
+	// Whether the channel also receives the cluster's alarms.
 	ClusterAlarms bool `protobuf:"varint,5,opt,name=cluster_alarms,json=clusterAlarms,proto3" json:"cluster_alarms,omitempty"`
 	// Output only, in ListAlertChannels.
 	Health *ChannelHealth `protobuf:"bytes,6,opt,name=health,proto3" json:"health,omitempty"`
-	// The name of a file in the secrets_dir of every node. It holds the secret, which is then in no backup.
+	// The name of a file that contains the secret, in the secrets_dir of every node. This keeps the secret out of
+	// backups.
 	SecretFile    string `protobuf:"bytes,7,opt,name=secret_file,json=secretFile,proto3" json:"secret_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -773,12 +781,13 @@ type ChannelHealth struct {
 	// The time and the error of the last attempt.
 	AttemptTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=attempt_time,json=attemptTime,proto3" json:"attempt_time,omitempty"`
 	Error       string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// The number of attempts that have failed in a row, and the time of the first.
+	// The number of consecutive failed attempts, and the time of the first of them.
 	Failures  uint32                 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
 	SinceTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
-	// The whole channel waits until this time.
+	// The channel sends no message before this time.
 	RetryTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`
-	// The number of the message whose refusal stopped the channel. It is sent again when the channel goes on.
+	// The AlertDelivery.number of the message whose rejection stopped the channel. The message is sent again when the
+	// channel resumes.
 	RefusedNumber uint64 `protobuf:"varint,7,opt,name=refused_number,json=refusedNumber,proto3" json:"refused_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -867,20 +876,20 @@ func (x *ChannelHealth) GetRefusedNumber() uint64 {
 type AlertDelivery struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Channel string                 `protobuf:"bytes,1,opt,name=channel,proto3" json:"channel,omitempty"`
-	// Counts the channel's messages from 1.
+	// The message's sequence number within the channel, from 1.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	// The webhook-id header, which is the same in every attempt.
 	MessageId string `protobuf:"bytes,3,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// "alert.raised", "alert.resolved" or "test".
 	Type string `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`
-	// Unset in a test.
+	// Unset for a test message.
 	Alert        *Alert                 `protobuf:"bytes,5,opt,name=alert,proto3" json:"alert,omitempty"`
 	State        DeliveryState          `protobuf:"varint,6,opt,name=state,proto3,enum=raftsched.v1.DeliveryState" json:"state,omitempty"`
 	CreateTime   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	AttemptCount uint32                 `protobuf:"varint,8,opt,name=attempt_count,json=attemptCount,proto3" json:"attempt_count,omitempty"`
 	// The last 5 attempts, oldest first.
 	Attempts []*DeliveryAttempt `protobuf:"bytes,9,rep,name=attempts,proto3" json:"attempts,omitempty"`
-	// Set while a retry waits.
+	// The time of the next attempt; set only while a retry is pending.
 	RetryTime     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1052,7 +1061,7 @@ type ListAlertsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Lists the last 10,000 resolved alerts instead of the open ones.
 	Resolved bool `protobuf:"varint,1,opt,name=resolved,proto3" json:"resolved,omitempty"`
-	// Leaves out the alerts of other namespaces, but not the cluster's alarms. Empty: all namespaces.
+	// Excludes the alerts of other namespaces, but not the cluster's alarms. Empty: all namespaces.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Only the alerts of the job with this id, or with this name.
 	JobId         uint64       `protobuf:"varint,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
@@ -1206,7 +1215,7 @@ func (x *ListAlertsResponse) GetIndex() uint64 {
 type PutAlertRuleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Rule  *AlertRule             `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one rule.
+	// Works like PauseJobRequest.request_id, scoped to the rule.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1547,7 +1556,7 @@ func (x *DeleteAlertRuleResponse) GetIndex() uint64 {
 type PutAlertChannelRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Channel *AlertChannel          `protobuf:"bytes,1,opt,name=channel,proto3" json:"channel,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one channel.
+	// Works like PauseJobRequest.request_id, scoped to the channel.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -34,10 +34,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-// Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+// An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+// ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
 type AlertServiceClient interface {
-	// Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first.
+	// Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+	// first.
 	ListAlerts(ctx context.Context, in *ListAlertsRequest, opts ...grpc.CallOption) (*ListAlertsResponse, error)
 	// Creates or replaces a rule. Changing anything but its channels resolves its open alerts.
 	PutAlertRule(ctx context.Context, in *PutAlertRuleRequest, opts ...grpc.CallOption) (*PutAlertRuleResponse, error)
@@ -45,15 +46,15 @@ type AlertServiceClient interface {
 	ListAlertRules(ctx context.Context, in *ListAlertRulesRequest, opts ...grpc.CallOption) (*ListAlertRulesResponse, error)
 	// Deletes a rule and resolves its open alerts. Safe to repeat.
 	DeleteAlertRule(ctx context.Context, in *DeleteAlertRuleRequest, opts ...grpc.CallOption) (*DeleteAlertRuleResponse, error)
-	// Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-	// sends again.
+	// Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+	// stopped resumes sending.
 	PutAlertChannel(ctx context.Context, in *PutAlertChannelRequest, opts ...grpc.CallOption) (*PutAlertChannelResponse, error)
 	// Lists channels by name, with their health and without their secrets.
 	ListAlertChannels(ctx context.Context, in *ListAlertChannelsRequest, opts ...grpc.CallOption) (*ListAlertChannelsResponse, error)
-	// Deletes a channel that no rule names, with its deliveries. Safe to repeat.
+	// Deletes a channel that no rule uses, together with its deliveries. Safe to repeat.
 	DeleteAlertChannel(ctx context.Context, in *DeleteAlertChannelRequest, opts ...grpc.CallOption) (*DeleteAlertChannelResponse, error)
-	// Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-	// arrives, a stopped channel sends again.
+	// Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+	// a stopped channel resumes sending.
 	TestAlertChannel(ctx context.Context, in *TestAlertChannelRequest, opts ...grpc.CallOption) (*TestAlertChannelResponse, error)
 	// Lists a channel's last 5,000 deliveries, newest first.
 	ListAlertDeliveries(ctx context.Context, in *ListAlertDeliveriesRequest, opts ...grpc.CallOption) (*ListAlertDeliveriesResponse, error)
@@ -161,10 +162,11 @@ func (c *alertServiceClient) ListAlertDeliveries(ctx context.Context, in *ListAl
 // All implementations must embed UnimplementedAlertServiceServer
 // for forward compatibility.
 //
-// An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-// Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+// An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+// ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
 type AlertServiceServer interface {
-	// Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first.
+	// Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+	// first.
 	ListAlerts(context.Context, *ListAlertsRequest) (*ListAlertsResponse, error)
 	// Creates or replaces a rule. Changing anything but its channels resolves its open alerts.
 	PutAlertRule(context.Context, *PutAlertRuleRequest) (*PutAlertRuleResponse, error)
@@ -172,15 +174,15 @@ type AlertServiceServer interface {
 	ListAlertRules(context.Context, *ListAlertRulesRequest) (*ListAlertRulesResponse, error)
 	// Deletes a rule and resolves its open alerts. Safe to repeat.
 	DeleteAlertRule(context.Context, *DeleteAlertRuleRequest) (*DeleteAlertRuleResponse, error)
-	// Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-	// sends again.
+	// Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+	// stopped resumes sending.
 	PutAlertChannel(context.Context, *PutAlertChannelRequest) (*PutAlertChannelResponse, error)
 	// Lists channels by name, with their health and without their secrets.
 	ListAlertChannels(context.Context, *ListAlertChannelsRequest) (*ListAlertChannelsResponse, error)
-	// Deletes a channel that no rule names, with its deliveries. Safe to repeat.
+	// Deletes a channel that no rule uses, together with its deliveries. Safe to repeat.
 	DeleteAlertChannel(context.Context, *DeleteAlertChannelRequest) (*DeleteAlertChannelResponse, error)
-	// Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-	// arrives, a stopped channel sends again.
+	// Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+	// a stopped channel resumes sending.
 	TestAlertChannel(context.Context, *TestAlertChannelRequest) (*TestAlertChannelResponse, error)
 	// Lists a channel's last 5,000 deliveries, newest first.
 	ListAlertDeliveries(context.Context, *ListAlertDeliveriesRequest) (*ListAlertDeliveriesResponse, error)

@@ -84,11 +84,11 @@ const (
 	EnsureOutcome_ENSURE_OUTCOME_CREATED     EnsureOutcome = 2
 	// The resource keeps its id and history.
 	EnsureOutcome_ENSURE_OUTCOME_UPDATED EnsureOutcome = 3
-	// A job or workflow with a new id has taken the name.
+	// The job or workflow was replaced: a successor with a new id has taken over the name.
 	EnsureOutcome_ENSURE_OUTCOME_REPLACED EnsureOutcome = 4
 	// A job or workflow with a new id has taken the name of a cancelled one.
 	EnsureOutcome_ENSURE_OUTCOME_REVIVED EnsureOutcome = 5
-	// The job or workflow has had its run, and is left alone.
+	// The job or workflow has already run, and was not changed.
 	EnsureOutcome_ENSURE_OUTCOME_ALREADY_RAN EnsureOutcome = 6
 	EnsureOutcome_ENSURE_OUTCOME_PRUNED      EnsureOutcome = 7
 	// The calendar was not pruned, because a job outside the request uses it. A dry run reports PRUNED.
@@ -159,7 +159,7 @@ type Ensured struct {
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
 	// The first 100 differences from the stored resource.
 	Differences []*FieldDifference `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`
-	// The job, or a step of the workflow, is paused and stays so.
+	// True if the job, or a step of the workflow, is paused. The request does not resume it.
 	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -237,7 +237,7 @@ func (x *Ensured) GetPaused() bool {
 	return false
 }
 
-// The values are for people: long ones are cut, and an unset one is empty.
+// A field whose value differs. The values are for display: long values are truncated, and an unset value is empty.
 type FieldDifference struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A path such as "cron.expression" or "nodes.load.queue".
@@ -431,7 +431,7 @@ type WorkflowDefinition struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// See CreateWorkflowRequest.nodes. Their order does not matter.
 	Nodes []*WorkflowNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// A workflow without a name that this definition takes over. Ignored once the name is in use.
+	// The id of an unnamed workflow that this definition adopts. Ignored once a workflow has the name.
 	AdoptId       uint64 `protobuf:"varint,4,opt,name=adopt_id,json=adoptId,proto3" json:"adopt_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -841,7 +841,8 @@ type ApplyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace of the application and of its jobs, workflows and calendars; "default" when empty.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// The owner of the resources from now on: 1–63 characters of [a-z0-9._-]. Owners stay as they are when empty.
+	// The application that owns the resources from now on: 1–63 characters of [a-z0-9._-]. When empty, ownership does not
+	// change.
 	Application string                `protobuf:"bytes,2,opt,name=application,proto3" json:"application,omitempty"`
 	Jobs        []*Job                `protobuf:"bytes,3,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	Workflows   []*WorkflowDefinition `protobuf:"bytes,4,rep,name=workflows,proto3" json:"workflows,omitempty"`
@@ -849,13 +850,13 @@ type ApplyRequest struct {
 	Limits      []*Limit              `protobuf:"bytes,6,rep,name=limits,proto3" json:"limits,omitempty"`
 	// See EnsureJobRequest.dry_run.
 	DryRun bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// Removes the resources that the application owns and the request lacks. Jobs and workflows finish the runs that they
+	// Removes the resources that the application owns and the request omits. Jobs and workflows finish the runs that they
 	// have begun, and are then cancelled. Calendars and limits are deleted.
 	Prune bool `protobuf:"varint,8,opt,name=prune,proto3" json:"prune,omitempty"`
-	// Takes resources from other applications, instead of failing with OWNED_BY_OTHER.
+	// Takes over resources that other applications own, instead of failing with OWNED_BY_OTHER.
 	TakeOver bool `protobuf:"varint,9,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
-	// Works like PauseJobRequest.request_id for each resource that the request changes: a later copy leaves the resource
-	// alone, and reports UNCHANGED.
+	// Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not
+	// change the resource, and reports UNCHANGED.
 	RequestId     *string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

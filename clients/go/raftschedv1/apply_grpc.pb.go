@@ -32,21 +32,23 @@ const (
 //
 // Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 //
-// A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-// is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+// A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+// matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+// makes the change.
 type ApplyServiceClient interface {
-	// Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-	// fired runs again only for another run_at in the future. Delays count from the first request that named them.
+	// Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+	// fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+	// counts from the first request that contained it.
 	EnsureJob(ctx context.Context, in *EnsureJobRequest, opts ...grpc.CallOption) (*EnsureJobResponse, error)
-	// Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-	// workflow finishes the runs that it has begun, and is then cancelled.
+	// Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+	// id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
 	EnsureWorkflow(ctx context.Context, in *EnsureWorkflowRequest, opts ...grpc.CallOption) (*EnsureWorkflowResponse, error)
 	// Creates or updates a calendar.
 	EnsureCalendar(ctx context.Context, in *EnsureCalendarRequest, opts ...grpc.CallOption) (*EnsureCalendarResponse, error)
 	// Creates or updates a limit.
 	EnsureLimit(ctx context.Context, in *EnsureLimitRequest, opts ...grpc.CallOption) (*EnsureLimitResponse, error)
-	// Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-	// steps: repeat a call that was interrupted.
+	// Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
 }
 
@@ -114,21 +116,23 @@ func (c *applyServiceClient) Apply(ctx context.Context, in *ApplyRequest, opts .
 //
 // Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 //
-// A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-// is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+// A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+// matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+// makes the change.
 type ApplyServiceServer interface {
-	// Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-	// fired runs again only for another run_at in the future. Delays count from the first request that named them.
+	// Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+	// fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+	// counts from the first request that contained it.
 	EnsureJob(context.Context, *EnsureJobRequest) (*EnsureJobResponse, error)
-	// Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-	// workflow finishes the runs that it has begun, and is then cancelled.
+	// Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+	// id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
 	EnsureWorkflow(context.Context, *EnsureWorkflowRequest) (*EnsureWorkflowResponse, error)
 	// Creates or updates a calendar.
 	EnsureCalendar(context.Context, *EnsureCalendarRequest) (*EnsureCalendarResponse, error)
 	// Creates or updates a limit.
 	EnsureLimit(context.Context, *EnsureLimitRequest) (*EnsureLimitResponse, error)
-	// Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-	// steps: repeat a call that was interrupted.
+	// Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(context.Context, *ApplyRequest) (*ApplyResponse, error)
 	mustEmbedUnimplementedApplyServiceServer()
 }

@@ -27,13 +27,13 @@ type CallerProof int32
 const (
 	// The caller is anonymous.
 	CallerProof_CALLER_PROOF_UNSPECIFIED CallerProof = 0
-	// The name is the client's own statement. Nobody has checked it.
+	// The client has only stated the name. It is not verified.
 	CallerProof_CALLER_PROOF_STATED CallerProof = 1
 	// The name is the subject of the client's certificate.
 	CallerProof_CALLER_PROOF_CERTIFICATE CallerProof = 2
-	// The name is that of a token.
+	// The name is the name of the caller's token.
 	CallerProof_CALLER_PROOF_TOKEN CallerProof = 3
-	// The name is a person's, and a trusted proxy has sent it. Since 0.3.0.
+	// The name is a user name that a trusted proxy has sent. Since 0.3.0.
 	CallerProof_CALLER_PROOF_PROXY CallerProof = 4
 )
 
@@ -85,10 +85,10 @@ func (CallerProof) EnumDescriptor() ([]byte, []int) {
 // The origin of a call. A client states its name in the metadata "raftsched-caller", as percent-encoded UTF-8.
 type Caller struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name that `proof` vouches for; empty for an anonymous caller.
+	// The caller's name; empty for an anonymous caller. The next field says how the name was authenticated.
 	Name  string      `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Proof CallerProof `protobuf:"varint,2,opt,name=proof,proto3,enum=raftsched.v1.CallerProof" json:"proof,omitempty"`
-	// The client's own statement, beside a certificate or a token. Nobody has checked it.
+	// The name that the client stated in addition to its certificate or token. It is not verified.
 	StatedName string `protobuf:"bytes,3,opt,name=stated_name,json=statedName,proto3" json:"stated_name,omitempty"`
 	// The IP address that the call came from.
 	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
@@ -160,14 +160,15 @@ type AuditRecord struct {
 	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Time   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	Caller *Caller                `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
-	// The kind of thing and the action, such as "job.pause" or "limit.put".
+	// The kind of resource and the action, such as "job.pause" or "limit.put".
 	Action string `protobuf:"bytes,4,opt,name=action,proto3" json:"action,omitempty"`
-	// The namespace and name of the changed thing at that time, if it has them.
+	// The namespace and name of the changed resource at that time, if it has them.
 	Namespace string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name      string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	// The job that the call was about, or the first of several.
 	JobId uint64 `protobuf:"varint,7,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// The number of those jobs. A bulk action has 0, and is still listed for each job that it changed.
+	// The number of jobs that the call was about. It is 0 for a bulk action, but a filter by job still finds the record
+	// for each job that the action changed.
 	JobCount uint64 `protobuf:"varint,8,opt,name=job_count,json=jobCount,proto3" json:"job_count,omitempty"`
 	// The settings that changed, or the arguments of the call.
 	Changes       []*AuditChange `protobuf:"bytes,9,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -268,7 +269,8 @@ func (x *AuditRecord) GetChanges() []*AuditChange {
 	return nil
 }
 
-// Values are text for people, cut to 500 characters. Payloads appear only with their size.
+// A changed setting or an argument. Values are display text, truncated to 500 characters. A payload appears only as its
+// size.
 type AuditChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Field string                 `protobuf:"bytes,1,opt,name=field,proto3" json:"field,omitempty"`
@@ -502,7 +504,7 @@ type ListAuditRecordsResponse struct {
 	Records       []*AuditRecord         `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	// The time of the oldest record that was looked at; set together with next_page_token.
+	// The time of the oldest record that was scanned; set together with next_page_token.
 	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -28,7 +28,7 @@ type BackfillState int32
 const (
 	BackfillState_BACKFILL_STATE_UNSPECIFIED BackfillState = 0
 	BackfillState_BACKFILL_STATE_RUNNING     BackfillState = 1
-	// Everything has fired.
+	// The backfill has fired all its executions.
 	BackfillState_BACKFILL_STATE_DONE      BackfillState = 2
 	BackfillState_BACKFILL_STATE_CANCELLED BackfillState = 3
 )
@@ -88,11 +88,11 @@ type Backfill struct {
 	Interval *durationpb.Duration `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"`
 	// The priority of the backfill's executions, 0–9. The default is 0, whatever the job's priority.
 	Priority uint32 `protobuf:"varint,6,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Output only, from here on.
+	// This field and the following fields are output only.
 	State BackfillState `protobuf:"varint,10,opt,name=state,proto3,enum=raftsched.v1.BackfillState" json:"state,omitempty"`
-	// Three counts: all scheduled times in the range, the times that this backfill fired, and the times that it left out
-	// because they had run or wait to run. Once retention has removed executions, all times before the oldest kept
-	// execution count as run.
+	// total counts all scheduled times in the range, and fired those that this backfill has fired. passed_over counts the
+	// times that it skipped because they had already run or were waiting to run. Once retention has removed executions,
+	// all times before the oldest retained execution count as run.
 	Total         uint64                 `protobuf:"varint,11,opt,name=total,proto3" json:"total,omitempty"`
 	Fired         uint64                 `protobuf:"varint,12,opt,name=fired,proto3" json:"fired,omitempty"`
 	PassedOver    uint64                 `protobuf:"varint,13,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"`
@@ -703,7 +703,7 @@ func (x *ListBackfillsResponse) GetIndex() uint64 {
 type CancelBackfillRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one backfill.
+	// Works like PauseJobRequest.request_id, scoped to the backfill.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

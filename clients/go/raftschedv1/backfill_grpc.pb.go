@@ -34,13 +34,13 @@ const (
 type BackfillServiceClient interface {
 	// Counts the scheduled times in the range, and how many of them have run. Changes nothing.
 	PreviewBackfill(ctx context.Context, in *PreviewBackfillRequest, opts ...grpc.CallOption) (*PreviewBackfillResponse, error)
-	// Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it.
+	// Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it.
 	CreateBackfill(ctx context.Context, in *CreateBackfillRequest, opts ...grpc.CallOption) (*CreateBackfillResponse, error)
 	// Returns a backfill with its progress.
 	GetBackfill(ctx context.Context, in *GetBackfillRequest, opts ...grpc.CallOption) (*GetBackfillResponse, error)
 	// Lists the backfills of one job, newest first.
 	ListBackfills(ctx context.Context, in *ListBackfillsRequest, opts ...grpc.CallOption) (*ListBackfillsResponse, error)
-	// Stops the backfill from firing. Executions that have fired go on. Safe to repeat.
+	// Stops the backfill from firing. Executions that have already fired continue. Safe to repeat.
 	CancelBackfill(ctx context.Context, in *CancelBackfillRequest, opts ...grpc.CallOption) (*CancelBackfillResponse, error)
 }
 
@@ -110,13 +110,13 @@ func (c *backfillServiceClient) CancelBackfill(ctx context.Context, in *CancelBa
 type BackfillServiceServer interface {
 	// Counts the scheduled times in the range, and how many of them have run. Changes nothing.
 	PreviewBackfill(context.Context, *PreviewBackfillRequest) (*PreviewBackfillResponse, error)
-	// Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it.
+	// Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it.
 	CreateBackfill(context.Context, *CreateBackfillRequest) (*CreateBackfillResponse, error)
 	// Returns a backfill with its progress.
 	GetBackfill(context.Context, *GetBackfillRequest) (*GetBackfillResponse, error)
 	// Lists the backfills of one job, newest first.
 	ListBackfills(context.Context, *ListBackfillsRequest) (*ListBackfillsResponse, error)
-	// Stops the backfill from firing. Executions that have fired go on. Safe to repeat.
+	// Stops the backfill from firing. Executions that have already fired continue. Safe to repeat.
 	CancelBackfill(context.Context, *CancelBackfillRequest) (*CancelBackfillResponse, error)
 	mustEmbedUnimplementedBackfillServiceServer()
 }

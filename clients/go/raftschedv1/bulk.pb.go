@@ -22,24 +22,24 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Each kind takes only the items that it can change, as its comment says.
+// The operation of a bulk action. Each kind selects only the items that it can change, which its description lists.
 type BulkKind int32
 
 const (
 	BulkKind_BULK_KIND_UNSPECIFIED BulkKind = 0
-	// Both take the dead letters that were neither replayed nor discarded.
+	// This kind and DISCARD_DEAD_LETTERS select the dead letters that were neither replayed nor discarded.
 	BulkKind_BULK_KIND_REPLAY_DEAD_LETTERS  BulkKind = 1
 	BulkKind_BULK_KIND_DISCARD_DEAD_LETTERS BulkKind = 2
-	// Unfinished executions, and the runs of due jobs that have not fired.
-	// Workers are asked to stop the ones that they hold.
+	// Unfinished executions, and the runs of due jobs that have not fired yet. Workers are asked to stop the executions
+	// that they have leased.
 	BulkKind_BULK_KIND_CANCEL_EXECUTIONS BulkKind = 3
 	// SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs, and COMPLETED jobs with a queued run or a backfill.
 	BulkKind_BULK_KIND_PAUSE_JOBS BulkKind = 4
 	// PAUSED jobs.
 	BulkKind_BULK_KIND_RESUME_JOBS BulkKind = 5
-	// Unfinished jobs. A job is refused while a worker holds one of its executions.
+	// Unfinished jobs. A job is refused while one of its executions is leased or running.
 	BulkKind_BULK_KIND_CANCEL_JOBS BulkKind = 6
-	// All jobs, with the same refusal.
+	// All jobs. A job is refused while one of its executions is leased or running.
 	BulkKind_BULK_KIND_DELETE_JOBS BulkKind = 7
 )
 
@@ -151,7 +151,7 @@ type BulkAction struct {
 	// Output only.
 	Id   uint64   `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind BulkKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.BulkKind" json:"kind,omitempty"`
-	// Each item is compared with the filter when its turn comes.
+	// Each item is matched against the filter when the action reaches it, not when the action starts.
 	//
 	// Types that are valid to be assigned to Filter:
 	//
@@ -160,25 +160,27 @@ type BulkAction struct {
 	Filter isBulkAction_Filter `protobuf_oneof:"filter"`
 	// Must be true if the filter is empty, or names only a namespace.
 	All bool `protobuf:"varint,5,opt,name=all,proto3" json:"all,omitempty"`
-	// The note of paused jobs; only for PAUSE_JOBS.
+	// The pause note for the jobs; only for PAUSE_JOBS.
 	Note string `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
-	// Jobs or executions with a larger id are left alone. Pass the preview's value to spare the items that came after
-	// the count. The default, and the upper bound, is the newest id at the start.
+	// Jobs or executions with a larger id are not affected. Pass the preview's value to exclude the items that were
+	// created after the preview. The default, and the upper bound, is the newest id when the action starts.
 	NewestId *uint64 `protobuf:"varint,7,opt,name=newest_id,json=newestId,proto3,oneof" json:"newest_id,omitempty"`
 	// The preview's count, for showing progress; 0 if unknown. It does not limit the action.
 	Expected uint64 `protobuf:"varint,8,opt,name=expected,proto3" json:"expected,omitempty"`
-	// Only for CANCEL_EXECUTIONS; needs level 3. Pass the preview's value together with newest_id. With newest_id alone,
-	// only the node that gave the preview knows these jobs, and any other node leaves them alone. Without both fields,
-	// the action takes the jobs that are due at its start.
+	// The due jobs whose unfired runs are cancelled too. Only for CANCEL_EXECUTIONS; needs cluster level 3. Pass the
+	// preview's value together with newest_id. If only newest_id is set, these runs are cancelled only if the request
+	// goes to the node that served the preview. If neither field is set, the action selects the jobs that are due when it
+	// starts.
 	DueJobs *DueJobs `protobuf:"bytes,9,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
-	// Output only, from here on.
+	// This field and the following fields are output only.
 	State BulkState `protobuf:"varint,10,opt,name=state,proto3,enum=raftsched.v1.BulkState" json:"state,omitempty"`
-	// The number of items that were changed, and of those that could not be.
+	// The number of items that were changed, and the number that could not be changed.
 	Changed uint64 `protobuf:"varint,11,opt,name=changed,proto3" json:"changed,omitempty"`
 	Refused uint64 `protobuf:"varint,12,opt,name=refused,proto3" json:"refused,omitempty"`
 	// The first 20 refusals.
 	Refusals []*BulkRefusal `protobuf:"bytes,13,rep,name=refusals,proto3" json:"refusals,omitempty"`
-	// An estimate from 0 to 1: by `expected`, or else by the ids that were looked at.
+	// An estimate from 0 to 1. It is based on `expected` if that is set, and otherwise on the range of ids scanned so
+	// far.
 	Progress      float64                `protobuf:"fixed64,14,opt,name=progress,proto3" json:"progress,omitempty"`
 	Caller        *Caller                `protobuf:"bytes,15,opt,name=caller,proto3" json:"caller,omitempty"`
 	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -363,7 +365,7 @@ func (*BulkAction_Jobs) isBulkAction_Filter() {}
 
 func (*BulkAction_Executions) isBulkAction_Filter() {}
 
-// The jobs in a range of ids that were due at a time, and had not fired.
+// Selects the jobs in a range of ids that were due at due_time and had not fired.
 type DueJobs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FirstJobId    uint64                 `protobuf:"varint,1,opt,name=first_job_id,json=firstJobId,proto3" json:"first_job_id,omitempty"`
@@ -426,11 +428,11 @@ func (x *DueJobs) GetDueTime() *timestamppb.Timestamp {
 
 type BulkRefusal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A job or an execution, by the action's kind.
+	// The id of a job or of an execution, depending on the action's kind.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The reason of the error that a single call would have got, such as "JOB_RUNNING".
+	// The error reason that the same operation on this item alone would have returned, such as "JOB_RUNNING".
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// A description for people.
+	// A human-readable description.
 	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -549,15 +551,16 @@ func (x *PreviewBulkActionRequest) GetRead() *ReadOptions {
 
 type PreviewBulkActionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The matches in this page's stretch of ids. A page takes up to half a second.
+	// The number of matches in the range of ids that this page covers. A page takes up to half a second.
 	Count         uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	// For BulkAction.newest_id; the same on all pages.
 	NewestId uint64 `protobuf:"varint,4,opt,name=newest_id,json=newestId,proto3" json:"newest_id,omitempty"`
-	// The ids of the page's first 10 matches. A due job that has not fired has no execution's id to give.
+	// The ids of the page's first 10 matches. A due job that has not fired is omitted, because it has no execution id
+	// yet.
 	ExampleIds []uint64 `protobuf:"varint,5,rep,packed,name=example_ids,json=exampleIds,proto3" json:"example_ids,omitempty"`
-	// For BulkAction.due_jobs, from the first page; unset if the action takes no such jobs.
+	// For BulkAction.due_jobs; take it from the first page. Unset if the action selects no due jobs.
 	DueJobs       *DueJobs `protobuf:"bytes,6,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -638,7 +641,8 @@ func (x *PreviewBulkActionResponse) GetDueJobs() *DueJobs {
 type CreateBulkActionRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action *BulkAction            `protobuf:"bytes,1,opt,name=action,proto3" json:"action,omitempty"`
-	// Repeating the request with this id returns the same action, even with other values from a preview.
+	// Repeating the request with this id returns the same action, even if the repeat carries the values of a newer
+	// preview.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -967,7 +971,7 @@ func (x *ListBulkActionsResponse) GetIndex() uint64 {
 type CancelBulkActionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one action.
+	// Works like PauseJobRequest.request_id, scoped to the bulk action.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

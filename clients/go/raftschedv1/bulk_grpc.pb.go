@@ -30,18 +30,19 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-// steps beside its other work, also across leader changes. Needs level 2.
+// A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+// matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+// 2.
 type BulkServiceClient interface {
-	// Counts the items that the action would take now. Changes nothing. Add up the counts of all pages.
+	// Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages.
 	PreviewBulkAction(ctx context.Context, in *PreviewBulkActionRequest, opts ...grpc.CallOption) (*PreviewBulkActionResponse, error)
-	// Starts the action and returns at once. Up to 100 actions may run, taking turns.
+	// Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin.
 	CreateBulkAction(ctx context.Context, in *CreateBulkActionRequest, opts ...grpc.CallOption) (*CreateBulkActionResponse, error)
 	// Returns an action with its progress.
 	GetBulkAction(ctx context.Context, in *GetBulkActionRequest, opts ...grpc.CallOption) (*GetBulkActionResponse, error)
 	// Lists actions, newest first. The cluster keeps the last 1,000.
 	ListBulkActions(ctx context.Context, in *ListBulkActionsRequest, opts ...grpc.CallOption) (*ListBulkActionsResponse, error)
-	// Stops the action. Its work so far stays done. An action that has ended stays as it is.
+	// Stops the action, without undoing its changes. Has no effect on an action that has ended.
 	CancelBulkAction(ctx context.Context, in *CancelBulkActionRequest, opts ...grpc.CallOption) (*CancelBulkActionResponse, error)
 }
 
@@ -107,18 +108,19 @@ func (c *bulkServiceClient) CancelBulkAction(ctx context.Context, in *CancelBulk
 // All implementations must embed UnimplementedBulkServiceServer
 // for forward compatibility.
 //
-// A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-// steps beside its other work, also across leader changes. Needs level 2.
+// A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+// matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+// 2.
 type BulkServiceServer interface {
-	// Counts the items that the action would take now. Changes nothing. Add up the counts of all pages.
+	// Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages.
 	PreviewBulkAction(context.Context, *PreviewBulkActionRequest) (*PreviewBulkActionResponse, error)
-	// Starts the action and returns at once. Up to 100 actions may run, taking turns.
+	// Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin.
 	CreateBulkAction(context.Context, *CreateBulkActionRequest) (*CreateBulkActionResponse, error)
 	// Returns an action with its progress.
 	GetBulkAction(context.Context, *GetBulkActionRequest) (*GetBulkActionResponse, error)
 	// Lists actions, newest first. The cluster keeps the last 1,000.
 	ListBulkActions(context.Context, *ListBulkActionsRequest) (*ListBulkActionsResponse, error)
-	// Stops the action. Its work so far stays done. An action that has ended stays as it is.
+	// Stops the action, without undoing its changes. Has no effect on an action that has ended.
 	CancelBulkAction(context.Context, *CancelBulkActionRequest) (*CancelBulkActionResponse, error)
 	mustEmbedUnimplementedBulkServiceServer()
 }

@@ -150,7 +150,7 @@ func (x *CalendarWindow) GetEnd() *timestamppb.Timestamp {
 type PutCalendarRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Calendar *Calendar              `protobuf:"bytes,1,opt,name=calendar,proto3" json:"calendar,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one calendar. A copy gets the first answer.
+	// Works like PauseJobRequest.request_id, scoped to the calendar. A repeated request gets the original response.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

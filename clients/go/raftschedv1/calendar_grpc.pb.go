@@ -29,9 +29,10 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
+// A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+// fall within it.
 type CalendarServiceClient interface {
-	// Creates or replaces a calendar. Ticks of schedules that use it are computed anew.
+	// Creates or replaces a calendar. The ticks of the schedules that use it are recomputed.
 	PutCalendar(ctx context.Context, in *PutCalendarRequest, opts ...grpc.CallOption) (*PutCalendarResponse, error)
 	// Returns a calendar with its dates and windows.
 	GetCalendar(ctx context.Context, in *GetCalendarRequest, opts ...grpc.CallOption) (*GetCalendarResponse, error)
@@ -93,9 +94,10 @@ func (c *calendarServiceClient) DeleteCalendar(ctx context.Context, in *DeleteCa
 // All implementations must embed UnimplementedCalendarServiceServer
 // for forward compatibility.
 //
-// A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
+// A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+// fall within it.
 type CalendarServiceServer interface {
-	// Creates or replaces a calendar. Ticks of schedules that use it are computed anew.
+	// Creates or replaces a calendar. The ticks of the schedules that use it are recomputed.
 	PutCalendar(context.Context, *PutCalendarRequest) (*PutCalendarResponse, error)
 	// Returns a calendar with its dates and windows.
 	GetCalendar(context.Context, *GetCalendarRequest) (*GetCalendarResponse, error)

@@ -29,7 +29,7 @@ const (
 	Verdict_VERDICT_UNSPECIFIED Verdict = 0
 	Verdict_VERDICT_HEALTHY     Verdict = 1
 	Verdict_VERDICT_UNHEALTHY   Verdict = 2
-	// No problem was found, but the search stopped before it had seen everything.
+	// No problem was found, but the check stopped before it had scanned everything.
 	Verdict_VERDICT_UNKNOWN Verdict = 3
 )
 
@@ -86,7 +86,7 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALARM HealthProblemKind = 2
 	// The latest attempt to deliver a message to an alert channel failed.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_CHANNEL HealthProblemKind = 3
-	// Work waits in a queue that no worker serves, and that is not paused.
+	// Executions are waiting in a queue that is not paused, but that no worker serves.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_WORKER HealthProblemKind = 4
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
@@ -154,15 +154,17 @@ type AlarmKind int32
 
 const (
 	AlarmKind_ALARM_KIND_UNSPECIFIED AlarmKind = 0
-	// The dead letters exceed this node's quota. None is ever dropped: replay or discard them, or delete their jobs.
+	// The number of dead letters exceeds this node's quota. Dead letters are never dropped automatically: replay or
+	// discard them, or delete their jobs.
 	AlarmKind_ALARM_KIND_DEAD_LETTERS AlarmKind = 1
-	// This node's disk is nearly full. The other nodes' data grows alike, so their disks may follow soon.
+	// This node's disk is nearly full. All nodes store the same data, so the other disks may fill up soon.
 	AlarmKind_ALARM_KIND_DISK AlarmKind = 2
-	// So many disks have touched their reserve that calls which add work are refused, with DISKS_NEARLY_FULL.
+	// Too many nodes have less free space than their disk reserve. Calls that add work are refused with
+	// DISKS_NEARLY_FULL.
 	AlarmKind_ALARM_KIND_NO_NEW_WORK AlarmKind = 3
-	// A member has kept the level from rising for long, or is shut out because its release is too old.
+	// A member has prevented the level from rising for a long time, or cannot connect because its release is too old.
 	AlarmKind_ALARM_KIND_NODE_BEHIND AlarmKind = 4
-	// A node's clock is off, or the replicated clock is ahead of the nodes' clocks, or it was set back in the last hour.
+	// A node's clock is wrong, or the replicated clock is ahead of the nodes' clocks or was set back in the last hour.
 	AlarmKind_ALARM_KIND_CLOCK AlarmKind = 8
 )
 
@@ -220,12 +222,12 @@ const (
 	NodeHealth_NODE_HEALTH_SERVING     NodeHealth = 1
 	NodeHealth_NODE_HEALTH_NO_QUORUM   NodeHealth = 2
 	NodeHealth_NODE_HEALTH_DRAINING    NodeHealth = 3
-	// The node's state differs from the quorum's. It has stopped serving and must be rebuilt from the others.
+	// The node's state differs from the quorum's. It has stopped serving, and must be rebuilt from the other nodes.
 	NodeHealth_NODE_HEALTH_DIVERGED NodeHealth = 4
 	// The node was removed from the cluster, or has not been added yet.
 	NodeHealth_NODE_HEALTH_NOT_A_MEMBER NodeHealth = 5
-	// The node is new or has lost its log, and still lacks confirmed changes. The other nodes fill it, and cannot spare
-	// another node meanwhile.
+	// The node is new or has lost its log, and still lacks committed changes. It is catching up from the other nodes, and
+	// does not add to the cluster's fault tolerance until it has done so.
 	NodeHealth_NODE_HEALTH_JOINING NodeHealth = 6
 	// The node has not caught up with the leader yet, or lags by more than 3 s. Since 0.3.0.
 	NodeHealth_NODE_HEALTH_BEHIND NodeHealth = 7
@@ -291,7 +293,7 @@ type NodeRole int32
 const (
 	NodeRole_NODE_ROLE_UNSPECIFIED NodeRole = 0
 	NodeRole_NODE_ROLE_VOTER       NodeRole = 1
-	// The node has not caught up yet. It counts neither in elections nor for confirming changes.
+	// The node has not caught up yet. It counts neither in elections nor towards committing changes.
 	NodeRole_NODE_ROLE_LEARNER NodeRole = 2
 )
 
@@ -341,15 +343,15 @@ type VerificationState int32
 const (
 	VerificationState_VERIFICATION_STATE_UNSPECIFIED VerificationState = 0
 	VerificationState_VERIFICATION_STATE_RUNNING     VerificationState = 1
-	// This node is whole as far as it can tell alone; too few others have answered yet to compare with.
+	// This node's local checks found no corruption, but too few other nodes have reported their hashes for a comparison.
 	VerificationState_VERIFICATION_STATE_ALONE VerificationState = 2
-	// A majority, this node included, has the same content.
+	// A majority, including this node, has the same content.
 	VerificationState_VERIFICATION_STATE_SAME VerificationState = 3
-	// A majority has the same content, and this node another: it has stopped serving.
+	// A majority has the same content, and this node's content differs. The node has stopped serving.
 	VerificationState_VERIFICATION_STATE_DIFFERS VerificationState = 4
-	// A part of the state or the log could not be read: it has stopped serving.
+	// A part of the state or the log could not be read. The node has stopped serving.
 	VerificationState_VERIFICATION_STATE_DAMAGED VerificationState = 5
-	// Ended before it was complete: the node is stopping, its state was replaced by a snapshot, or its disk filled up.
+	// The verification ended early: the node is stopping, its state was replaced by a snapshot, or its disk filled up.
 	VerificationState_VERIFICATION_STATE_CANCELLED VerificationState = 6
 )
 
@@ -448,17 +450,17 @@ func (x *GetStatusRequest) GetRead() *ReadOptions {
 
 type GetStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that answers.
+	// The id of the responding node.
 	Node uint32 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
-	// 0: none known.
+	// The id of the leader; 0 if no leader is known.
 	Leader       uint32 `protobuf:"varint,2,opt,name=leader,proto3" json:"leader,omitempty"`
 	HasQuorum    bool   `protobuf:"varint,3,opt,name=has_quorum,json=hasQuorum,proto3" json:"has_quorum,omitempty"`
 	Term         uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	CommitIndex  uint64 `protobuf:"varint,5,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
 	AppliedIndex uint64 `protobuf:"varint,6,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// The first index the log still holds.
+	// The index of the oldest entry that is still in the log.
 	FirstLogIndex uint64 `protobuf:"varint,7,opt,name=first_log_index,json=firstLogIndex,proto3" json:"first_log_index,omitempty"`
-	// Hex; equal on every node at an equal applied_index.
+	// A hash over all writes to the state, in hexadecimal. It is equal on all nodes at the same applied_index.
 	StateDigest     string                 `protobuf:"bytes,8,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"`
 	ReplicatedClock *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=replicated_clock,json=replicatedClock,proto3" json:"replicated_clock,omitempty"`
 	Version         string                 `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
@@ -471,7 +473,7 @@ type GetStatusResponse struct {
 	Jobs        uint64    `protobuf:"varint,15,opt,name=jobs,proto3" json:"jobs,omitempty"`
 	Executions  uint64    `protobuf:"varint,16,opt,name=executions,proto3" json:"executions,omitempty"`
 	DeadLetters uint64    `protobuf:"varint,17,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
-	// Unset when nothing waits.
+	// The earliest due time of a job or retry that has not fired; unset if there is none.
 	OldestDueTime    *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=oldest_due_time,json=oldestDueTime,proto3" json:"oldest_due_time,omitempty"`
 	Health           NodeHealth             `protobuf:"varint,19,opt,name=health,proto3,enum=raftsched.v1.NodeHealth" json:"health,omitempty"`
 	ClusterId        string                 `protobuf:"bytes,20,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -479,20 +481,23 @@ type GetStatusResponse struct {
 	// Conditions that need an operator.
 	Alarms []*Alarm `protobuf:"bytes,22,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	Kept   *Kept    `protobuf:"bytes,23,opt,name=kept,proto3" json:"kept,omitempty"`
-	// The level of this node's state. Release 0.1.0 leaves this and highest_level unset; both are 1 there.
+	// The cluster level in this node's state. The level is a replicated number that selects behaviour and stored formats,
+	// so that nodes of two releases agree during an upgrade. Release 0.1.0 leaves this field and highest_level unset;
+	// both are 1 there.
 	Level uint32 `protobuf:"varint,24,opt,name=level,proto3" json:"level,omitempty"`
-	// The highest level that this node's release runs.
+	// The highest level that this node's release supports.
 	HighestLevel uint32 `protobuf:"varint,25,opt,name=highest_level,json=highestLevel,proto3" json:"highest_level,omitempty"`
-	// A sentence for each member that keeps the level from rising.
+	// One sentence for each member that prevents the level from rising.
 	LevelHeldBackBy []string `protobuf:"bytes,26,rep,name=level_held_back_by,json=levelHeldBackBy,proto3" json:"level_held_back_by,omitempty"`
-	// A sentence for each risk of this node that is no alarm, such as listening without TLS.
+	// One sentence for each risk on this node that does not raise an alarm, such as listening without TLS.
 	Warnings []string `protobuf:"bytes,27,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// How far the replicated clock is ahead of the nodes' clocks. Unset up to 2 s.
+	// How far the replicated clock is ahead of the nodes' clocks. Unset if that is 2 s or less.
 	ClockAhead *durationpb.Duration `protobuf:"bytes,30,opt,name=clock_ahead,json=clockAhead,proto3" json:"clock_ahead,omitempty"`
 	// The time to which the replicated clock was last set back, and by how much. Unset if it never was.
 	ClockSetBackTime *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=clock_set_back_time,json=clockSetBackTime,proto3" json:"clock_set_back_time,omitempty"`
 	ClockSetBackBy   *durationpb.Duration   `protobuf:"bytes,32,opt,name=clock_set_back_by,json=clockSetBackBy,proto3" json:"clock_set_back_by,omitempty"`
-	// The members from which this node must hear before its new disk can count. Since 0.3.0.
+	// The members that must contact this node before it may count towards a quorum. Only a node that has started with a
+	// new disk waits in this way. Since 0.3.0.
 	WaitsFor      []uint32 `protobuf:"varint,33,rep,packed,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -794,7 +799,8 @@ type GetHealthResponse struct {
 	Verdict Verdict                `protobuf:"varint,1,opt,name=verdict,proto3,enum=raftsched.v1.Verdict" json:"verdict,omitempty"`
 	// The verdict in a sentence or two.
 	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
-	// The nodes' problems come first. A kind has at most five, and then one that stands for the rest.
+	// Problems of nodes come first. At most five problems of a kind are listed, followed by one entry that summarizes the
+	// rest.
 	Problems      []*HealthProblem `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
 	Index         uint64           `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -859,11 +865,12 @@ func (x *GetHealthResponse) GetIndex() uint64 {
 	return 0
 }
 
-// The fields from `node` on are set where they apply. For many jobs, they describe the latest failure.
+// The fields from `node` on are set where they apply. If the problem concerns many jobs, these fields describe the
+// latest failure.
 type HealthProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  HealthProblemKind      `protobuf:"varint,1,opt,name=kind,proto3,enum=raftsched.v1.HealthProblemKind" json:"kind,omitempty"`
-	// False for a problem that may pass by itself, such as a retry.
+	// False for a problem that may clear by itself, such as a retry.
 	Severe bool `protobuf:"varint,2,opt,name=severe,proto3" json:"severe,omitempty"`
 	// A sentence that describes the problem.
 	Summary string `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
@@ -872,7 +879,7 @@ type HealthProblem struct {
 	Command  string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
 	// The beginning of the problem; unset if it is unknown.
 	SinceTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
-	// The search stopped at since_time, so the problem may be older.
+	// True if the search stopped at since_time, so that the problem may have begun earlier.
 	MayBeOlder   bool   `protobuf:"varint,7,opt,name=may_be_older,json=mayBeOlder,proto3" json:"may_be_older,omitempty"`
 	Node         uint32 `protobuf:"varint,8,opt,name=node,proto3" json:"node,omitempty"`
 	Queue        string `protobuf:"bytes,9,opt,name=queue,proto3" json:"queue,omitempty"`
@@ -883,7 +890,7 @@ type HealthProblem struct {
 	WorkflowName string `protobuf:"bytes,14,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
 	Step         string `protobuf:"bytes,15,opt,name=step,proto3" json:"step,omitempty"`
 	Channel      string `protobuf:"bytes,16,opt,name=channel,proto3" json:"channel,omitempty"`
-	// The main line of the latest error.
+	// A one-line summary of the latest error.
 	Error         string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1041,7 +1048,7 @@ func (x *HealthProblem) GetError() string {
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  AlarmKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=raftsched.v1.AlarmKind" json:"kind,omitempty"`
-	// A description for people.
+	// A human-readable description.
 	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1091,7 +1098,7 @@ func (x *Alarm) GetMessage() string {
 	return ""
 }
 
-// Row counts of the data that is kept for a time, apart from jobs and executions.
+// Row counts of the data that is subject to retention, apart from jobs and executions.
 type Kept struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SkippedRanges uint64                 `protobuf:"varint,1,opt,name=skipped_ranges,json=skippedRanges,proto3" json:"skipped_ranges,omitempty"`
@@ -1173,15 +1180,15 @@ type Node struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// True if the answering node has a connection to this member.
+	// True if the responding node has a connection to this member.
 	Connected bool `protobuf:"varint,3,opt,name=connected,proto3" json:"connected,omitempty"`
 	// Only known on the leader.
 	MatchIndex uint64   `protobuf:"varint,4,opt,name=match_index,json=matchIndex,proto3" json:"match_index,omitempty"`
 	Role       NodeRole `protobuf:"varint,5,opt,name=role,proto3,enum=raftsched.v1.NodeRole" json:"role,omitempty"`
-	// The member's release; empty while it is not connected to the node that answers.
+	// The member's release; empty while the member is not connected to the responding node.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
-	// The URL of the member's REST API and dashboard, as last heard by the node that answers. Empty if the member has no
-	// HTTP port. At level 1 a node knows only its own.
+	// The URL of the member's REST API and dashboard, as last reported to the responding node. Empty if the member has no
+	// HTTP port. At cluster level 1, a node knows only its own URL.
 	HttpUrl       string `protobuf:"bytes,7,opt,name=http_url,json=httpUrl,proto3" json:"http_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,9 +1341,10 @@ type Worker struct {
 	Queues     []string               `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	Leased     uint64                 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// In order of name. Empty for a worker that names none, at level 1, and once the answer holds 2 MiB of them.
+	// The worker's handlers, sorted by name. Empty if the worker declares none, at cluster level 1, and once the response
+	// contains 2 MiB of handler names.
 	Handlers []string `protobuf:"bytes,6,rep,name=handlers,proto3" json:"handlers,omitempty"`
-	// The worker was told to stop and is finishing its running handlers. Always false at level 1.
+	// True if the worker is shutting down and is finishing its running handlers. Always false at cluster level 1.
 	Draining      bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1459,7 +1467,8 @@ func (*StartVerificationRequest) Descriptor() ([]byte, []int) {
 
 type StartVerificationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The log index at which every node reads its state. A verification already under way here keeps its index.
+	// The log index at which every node reads its state. If this node is already verifying, it is the index of that
+	// verification.
 	Index         uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1540,19 +1549,22 @@ func (*GetVerificationRequest) Descriptor() ([]byte, []int) {
 
 type GetVerificationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that answers.
+	// The id of the responding node.
 	Node uint32 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
-	// 0: this node has verified nothing since its start; the fields below are then unset.
+	// The log index at which the state is verified. 0 if this node has verified nothing since its start; the fields below
+	// are then unset.
 	Index uint64            `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	State VerificationState `protobuf:"varint,3,opt,name=state,proto3,enum=raftsched.v1.VerificationState" json:"state,omitempty"`
-	// A hex hash over every row of the state at `index`. Equal on every undamaged node.
+	// A hash over every row of the state at `index`, in hexadecimal. It is equal on all nodes whose state is intact.
 	ContentHash string `protobuf:"bytes,4,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"`
 	StateRows   uint64 `protobuf:"varint,5,opt,name=state_rows,json=stateRows,proto3" json:"state_rows,omitempty"`
 	LogEntries  uint64 `protobuf:"varint,6,opt,name=log_entries,json=logEntries,proto3" json:"log_entries,omitempty"`
 	DurationMs  int64  `protobuf:"varint,7,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
-	// The finding, for DAMAGED and DIFFERS. For CANCELLED, a note if the disk filled up.
+	// A description of the corruption or difference, for DAMAGED and DIFFERS. For CANCELLED, a note if the disk filled
+	// up.
 	Problem string `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`
-	// Nodes known to have the same content at `index`, this one included, and nodes known to have another.
+	// `same` lists the nodes known to have the same content at `index`, including this node. `other` lists the nodes
+	// known to have different content.
 	Same          []uint32 `protobuf:"varint,9,rep,packed,name=same,proto3" json:"same,omitempty"`
 	Other         []uint32 `protobuf:"varint,10,rep,packed,name=other,proto3" json:"other,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1661,8 +1673,9 @@ func (x *GetVerificationResponse) GetOther() []uint32 {
 
 type BackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Backs up the changes that this node alone knows to be confirmed. Use it when the majority is lost for good.
-	// Otherwise a backup holds every change confirmed before the call, or the call fails with NO_QUORUM.
+	// Backs up the changes that this node knows to be committed, without contacting a quorum. Use it when the majority is
+	// lost permanently. Otherwise a backup contains every change confirmed before the call, or the call fails with
+	// NO_QUORUM.
 	WithoutQuorum bool `protobuf:"varint,1,opt,name=without_quorum,json=withoutQuorum,proto3" json:"without_quorum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1751,12 +1764,12 @@ func (x *BackupResponse) GetData() []byte {
 
 type AddNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new node's number. It must not belong to a member, or to a removed node that may still run.
+	// The new node's id. It must not belong to a member, or to a removed node that may still be running.
 	Id uint32 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The "host:port" at which all other nodes and the clients reach the node.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Repeating the request with this id changes nothing, even if the change has been undone since. It has no effect at
-	// level 1.
+	// Repeating the request with this id changes nothing, even if the change has been undone since. The id is ignored at
+	// cluster level 1.
 	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1956,7 +1969,7 @@ func (x *RemoveNodeResponse) GetNodes() []*Node {
 
 type TransferLeadershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The new leader. 0 picks the node with the most of the log.
+	// The id of the new leader. 0 picks the node whose log is most up to date.
 	To uint32 `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
 	// Works like AddNodeRequest.request_id.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`

@@ -33,20 +33,23 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ClusterServiceClient interface {
-	// Returns this node's view of the cluster. Each node answers for itself.
+	// Returns this node's view of the cluster. The call is not forwarded to the leader.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
-	// Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0.
+	// Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+	// rule. Since 0.3.0.
 	GetHealth(ctx context.Context, in *GetHealthRequest, opts ...grpc.CallOption) (*GetHealthResponse, error)
-	// Makes every node search its whole state and log for damage while it works. Returns once this node has begun.
+	// Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+	// has begun.
 	StartVerification(ctx context.Context, in *StartVerificationRequest, opts ...grpc.CallOption) (*StartVerificationResponse, error)
-	// Returns the progress of this node's newest verification. The node answers even when it serves nothing else.
+	// Returns the progress of this node's latest verification. The node responds even when it refuses all other calls.
 	GetVerification(ctx context.Context, in *GetVerificationRequest, opts ...grpc.CallOption) (*GetVerificationResponse, error)
 	// Streams the whole state as a backup file, with every change that was confirmed before the call.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupResponse], error)
-	// Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-	// makes the learner a voter when it has the whole state; see Node.role.
+	// Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+	// promotes the learner to a voter when the learner has the whole state; see Node.role.
 	AddNode(ctx context.Context, in *AddNodeRequest, opts ...grpc.CallOption) (*AddNodeResponse, error)
-	// Removes a node. A leader hands over first. Removing a node that is not a member is no error.
+	// Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+	// not an error.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 	// Moves leadership to another node.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
@@ -153,20 +156,23 @@ func (c *clusterServiceClient) TransferLeadership(ctx context.Context, in *Trans
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
 type ClusterServiceServer interface {
-	// Returns this node's view of the cluster. Each node answers for itself.
+	// Returns this node's view of the cluster. The call is not forwarded to the leader.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
-	// Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0.
+	// Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+	// rule. Since 0.3.0.
 	GetHealth(context.Context, *GetHealthRequest) (*GetHealthResponse, error)
-	// Makes every node search its whole state and log for damage while it works. Returns once this node has begun.
+	// Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+	// has begun.
 	StartVerification(context.Context, *StartVerificationRequest) (*StartVerificationResponse, error)
-	// Returns the progress of this node's newest verification. The node answers even when it serves nothing else.
+	// Returns the progress of this node's latest verification. The node responds even when it refuses all other calls.
 	GetVerification(context.Context, *GetVerificationRequest) (*GetVerificationResponse, error)
 	// Streams the whole state as a backup file, with every change that was confirmed before the call.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error
-	// Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-	// makes the learner a voter when it has the whole state; see Node.role.
+	// Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+	// promotes the learner to a voter when the learner has the whole state; see Node.role.
 	AddNode(context.Context, *AddNodeRequest) (*AddNodeResponse, error)
-	// Removes a node. A leader hands over first. Removing a node that is not a member is no error.
+	// Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+	// not an error.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	// Moves leadership to another node.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)

@@ -30,7 +30,8 @@ type ClaimRequest struct {
 	// 1–200 characters. The SDK's default is the idempotency key "JOB_ID@SCHEDULED_FOR_MS", in decimal. Use the same form
 	// in other languages, so that their handlers claim the same keys.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	// Fencing token of the execution that claims. A claim that was not completed is taken over once its lease is over.
+	// The fencing token of the claiming execution's lease. If that lease ends before the key is completed, another
+	// attempt may take over the claim.
 	Token uint64 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
 	// How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.
 	Keep          *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
@@ -107,7 +108,8 @@ func (x *ClaimRequest) GetExecutionId() uint64 {
 type ClaimResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Claimed bool                   `protobuf:"varint,1,opt,name=claimed,proto3" json:"claimed,omitempty"`
-	// For a claim that failed: true if the key is done and `result` is set, false if another attempt still holds it.
+	// Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns
+	// the key.
 	Completed     bool                   `protobuf:"varint,2,opt,name=completed,proto3" json:"completed,omitempty"`
 	Result        []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
 	OwnerToken    uint64                 `protobuf:"fixed64,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
@@ -302,7 +304,7 @@ func (x *CompleteResponse) GetIndex() uint64 {
 	return 0
 }
 
-// 1–250 requests of both kinds, up to 1 MiB together.
+// Contains 1–250 completions and claims in total, of up to 1 MiB together.
 type BulkChangeKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Completions   []*CompleteRequest     `protobuf:"bytes,1,rep,name=completions,proto3" json:"completions,omitempty"`

@@ -28,15 +28,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
+// Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+// Claim returns.
 type DedupServiceClient interface {
-	// Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-	// result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+	// Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+	// owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+	// lease has ended, so a stale attempt cannot claim a key.
 	Claim(ctx context.Context, in *ClaimRequest, opts ...grpc.CallOption) (*ClaimResponse, error)
-	// Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-	// another attempt has claimed the key since, or if the key has expired.
+	// Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+	// if another attempt has claimed the key since, or if the key has expired.
 	Complete(ctx context.Context, in *CompleteRequest, opts ...grpc.CallOption) (*CompleteResponse, error)
-	// Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat.
+	// Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(ctx context.Context, in *BulkChangeKeysRequest, opts ...grpc.CallOption) (*BulkChangeKeysResponse, error)
 }
 
@@ -82,15 +85,18 @@ func (c *dedupServiceClient) BulkChangeKeys(ctx context.Context, in *BulkChangeK
 // All implementations must embed UnimplementedDedupServiceServer
 // for forward compatibility.
 //
-// Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
+// Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+// Claim returns.
 type DedupServiceServer interface {
-	// Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-	// result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+	// Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+	// owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+	// lease has ended, so a stale attempt cannot claim a key.
 	Claim(context.Context, *ClaimRequest) (*ClaimResponse, error)
-	// Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-	// another attempt has claimed the key since, or if the key has expired.
+	// Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+	// if another attempt has claimed the key since, or if the key has expired.
 	Complete(context.Context, *CompleteRequest) (*CompleteResponse, error)
-	// Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat.
+	// Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(context.Context, *BulkChangeKeysRequest) (*BulkChangeKeysResponse, error)
 	mustEmbedUnimplementedDedupServiceServer()
 }

@@ -52,9 +52,9 @@ const (
 	// One or more occurrences of the job were skipped.
 	EventType_EVENT_TYPE_JOB_SKIPPED         EventType = 27
 	EventType_EVENT_TYPE_JOB_UPSTREAM_FAILED EventType = 28
-	// An UPSTREAM_FAILED job waits for its upstreams again. From level 3 on.
+	// An UPSTREAM_FAILED job waits for its upstreams again. Sent from cluster level 3 on.
 	EventType_EVENT_TYPE_JOB_BLOCKED EventType = 29
-	// An alert or a cluster alarm has begun, or is over.
+	// An alert or a cluster alarm was raised, or resolved.
 	EventType_EVENT_TYPE_ALERT_RAISED   EventType = 40
 	EventType_EVENT_TYPE_ALERT_RESOLVED EventType = 41
 )
@@ -152,7 +152,7 @@ type Event struct {
 	Handler   string                 `protobuf:"bytes,6,opt,name=handler,proto3" json:"handler,omitempty"`
 	// The number of jobs or executions that changed; 0 for a cluster alarm.
 	Count uint32 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
-	// Their ids. Empty if the request says counts_only.
+	// The ids of the jobs or executions that changed. Empty if the request sets counts_only.
 	Ids []*IdRange `protobuf:"bytes,8,rep,name=ids,proto3" json:"ids,omitempty"`
 	// Only for JOB_SKIPPED.
 	SkipReason SkipReason `protobuf:"varint,9,opt,name=skip_reason,json=skipReason,proto3,enum=raftsched.v1.SkipReason" json:"skip_reason,omitempty"`
@@ -335,8 +335,8 @@ type EventFilter struct {
 	Handler   string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
 	// Any of the jobs in job_ids and job_names, up to 1,000 in each.
 	JobIds []uint64 `protobuf:"varint,5,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
-	// Names in the filter's namespace, or else in "default". Each must have a job when the stream opens. Since 0.3.0, a
-	// name also means its replaced and pruned jobs, and the jobs that take it later.
+	// Names are looked up in the filter's namespace, or else in "default". Each name must belong to a job when the stream
+	// opens. Since 0.3.0, a name also matches the replaced and pruned jobs that had it, and the jobs that take it later.
 	JobNames      []string `protobuf:"bytes,6,rep,name=job_names,json=jobNames,proto3" json:"job_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -417,11 +417,12 @@ func (x *EventFilter) GetJobNames() []string {
 type WatchEventsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *EventFilter           `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Starts after this index: that of the last batch received, or of any other answer. Unset: starts now.
+	// Starts after this Raft index, which may come from the last batch received or from any other response. When unset,
+	// the stream starts now.
 	AfterIndex *uint64 `protobuf:"varint,2,opt,name=after_index,json=afterIndex,proto3,oneof" json:"after_index,omitempty"`
 	// Starts with the oldest event that is kept. Ignored when after_index is set.
 	FromOldest bool `protobuf:"varint,3,opt,name=from_oldest,json=fromOldest,proto3" json:"from_oldest,omitempty"`
-	// Leaves the ids out, for readers that only count or refresh.
+	// Omits the ids, for readers that only count events or refresh a view.
 	CountsOnly    bool `protobuf:"varint,4,opt,name=counts_only,json=countsOnly,proto3" json:"counts_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

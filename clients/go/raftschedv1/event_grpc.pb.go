@@ -29,10 +29,10 @@ const (
 // The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the
 // replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.
 type EventServiceClient interface {
-	// Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-	// batch follows at least every 5 seconds, empty if nothing matched.
+	// Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+	// batch follows at least every 5 seconds, and is empty if nothing matched.
 	//
-	// The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+	// The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
 	// FEED_POSITION_LOST when the events after the reader's position are no longer kept.
 	WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error)
 }
@@ -71,10 +71,10 @@ type EventService_WatchEventsClient = grpc.ServerStreamingClient[WatchEventsResp
 // The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the
 // replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.
 type EventServiceServer interface {
-	// Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-	// batch follows at least every 5 seconds, empty if nothing matched.
+	// Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+	// batch follows at least every 5 seconds, and is empty if nothing matched.
 	//
-	// The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+	// The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
 	// FEED_POSITION_LOST when the events after the reader's position are no longer kept.
 	WatchEvents(*WatchEventsRequest, grpc.ServerStreamingServer[WatchEventsResponse]) error
 	mustEmbedUnimplementedEventServiceServer()

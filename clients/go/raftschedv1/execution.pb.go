@@ -34,7 +34,7 @@ const (
 	ExecutionState_EXECUTION_STATE_FAILED      ExecutionState = 5
 	ExecutionState_EXECUTION_STATE_DEAD_LETTER ExecutionState = 6
 	ExecutionState_EXECUTION_STATE_CANCELLED   ExecutionState = 7
-	// The handler has put the execution off until retry_time, without using an attempt.
+	// The handler has snoozed the execution until retry_time, without using an attempt.
 	ExecutionState_EXECUTION_STATE_SNOOZED ExecutionState = 8
 )
 
@@ -285,9 +285,9 @@ type Execution struct {
 	JobId        uint64                 `protobuf:"varint,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	ScheduledFor *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=scheduled_for,json=scheduledFor,proto3" json:"scheduled_for,omitempty"`
 	State        ExecutionState         `protobuf:"varint,4,opt,name=state,proto3,enum=raftsched.v1.ExecutionState" json:"state,omitempty"`
-	// Attempts begun, from 1; 0 before the first lease.
+	// The number of attempts that have begun; 0 before the first lease.
 	Attempt uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Leases that ended without an answer from their worker.
+	// The number of leases that ended without a report from their worker.
 	LostLeases uint32                 `protobuf:"varint,6,opt,name=lost_leases,json=lostLeases,proto3" json:"lost_leases,omitempty"`
 	FireTime   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=fire_time,json=fireTime,proto3" json:"fire_time,omitempty"`
 	LeaseTime  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=lease_time,json=leaseTime,proto3" json:"lease_time,omitempty"`
@@ -301,17 +301,18 @@ type Execution struct {
 	Error string `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`
 	// The time of the next run, in the states FAILED and SNOOZED.
 	RetryTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=retry_time,json=retryTime,proto3" json:"retry_time,omitempty"`
-	// The execution that a replay of this dead letter started.
+	// For a dead letter that was replayed: the id of the new execution.
 	ReplayedAs uint64         `protobuf:"varint,15,opt,name=replayed_as,json=replayedAs,proto3" json:"replayed_as,omitempty"`
 	Cause      ExecutionCause `protobuf:"varint,16,opt,name=cause,proto3,enum=raftsched.v1.ExecutionCause" json:"cause,omitempty"`
-	// The newest attempts, oldest first, up to 11, the one under way or successful included: in GetExecution only.
+	// Up to 11 of the newest attempts, oldest first, including a running or successful attempt. Set only by GetExecution.
 	Attempts []*Attempt `protobuf:"bytes,17,rep,name=attempts,proto3" json:"attempts,omitempty"`
-	// A caller has asked to cancel the execution, and its worker was told.
+	// True if a caller has asked to cancel the execution, and its worker was notified.
 	CancelRequested bool `protobuf:"varint,18,opt,name=cancel_requested,json=cancelRequested,proto3" json:"cancel_requested,omitempty"`
 	// True for a dead letter that was discarded.
 	Discarded bool `protobuf:"varint,19,opt,name=discarded,proto3" json:"discarded,omitempty"`
-	// A sentence for people on why it stays PENDING: no worker serves its queue or has its handler, or it is suspected of
-	// killing workers. Empty while it waits only for its turn or a limit. In GetExecution and ListExecutions.
+	// A human-readable sentence on why the execution stays PENDING: no worker serves its queue or has its handler, or it
+	// is suspected of crashing workers. Empty while it only waits behind other executions or is throttled by a limit. Set
+	// by GetExecution and ListExecutions.
 	WaitReason string `protobuf:"bytes,20,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// The job's name; empty if it has none.
 	JobName string `protobuf:"bytes,21,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
@@ -326,9 +327,9 @@ type Execution struct {
 	ErrorClass string `protobuf:"bytes,25,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed.
 	FailureGroup string `protobuf:"bytes,26,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
-	// The time at which it became a dead letter, or else the latest of its fire, lease, start and end times.
+	// The time at which the execution became a dead letter, or else the latest of its fire, lease, start and end times.
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
-	// The last progress that any attempt has reported: in GetExecution only.
+	// The latest progress that any attempt has reported. Set only by GetExecution.
 	Progress      *Progress `protobuf:"bytes,28,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -581,7 +582,7 @@ func (x *Execution) GetProgress() *Progress {
 	return nil
 }
 
-// A handler's report of how far it has come.
+// A handler's report of its progress.
 type Progress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON: a count, a cursor, or any other value.
@@ -661,15 +662,17 @@ func (x *Progress) GetReportTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// An execution must match every field that is set. A namespace, queue or handler that no job ever had is refused.
+// An execution must match every field that is set. A filter is refused if it names a namespace, queue or handler that
+// no job has ever used.
 type ExecutionFilter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// All namespaces when empty.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Any of these. A run shorter than half a second is never RUNNING, so ask for LEASED too to see all that runs.
+	// Matches any of these states. An attempt shorter than half a second is never recorded as RUNNING, so include LEASED
+	// to see everything that is running.
 	States  []ExecutionState `protobuf:"varint,2,rep,packed,name=states,proto3,enum=raftsched.v1.ExecutionState" json:"states,omitempty"`
 	Handler string           `protobuf:"bytes,3,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Every pair must be on the job.
+	// The job must have all of these labels.
 	Labels map[string]string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Queue  string            `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	// Bounds on Execution.change_time. The range includes `since` and excludes `until`.
@@ -677,18 +680,19 @@ type ExecutionFilter struct {
 	Until *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
 	// Execution.error_class, with or without its module: "Timeout" matches "requests.Timeout".
 	ErrorClass string `protobuf:"bytes,8,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
-	// A part of Execution.error, in upper or lower case. Up to 1,000 characters.
+	// A substring of Execution.error, ignoring case. Up to 1,000 characters.
 	ErrorContains string `protobuf:"bytes,9,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
 	// The id of a FailureGroup.
 	FailureGroup string `protobuf:"bytes,10,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	// One job, by id or by name but not both. The name is looked up in `namespace`, or else in "default".
 	JobId   uint64 `protobuf:"varint,11,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	JobName string `protobuf:"bytes,12,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
-	// A part of the job's name, in upper or lower case.
+	// A substring of the job's name, ignoring case.
 	NameContains string `protobuf:"bytes,13,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
-	// Leaves out dead letters that were replayed or discarded.
+	// Excludes dead letters that were replayed or discarded.
 	Unresolved bool `protobuf:"varint,14,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
-	// name_contains also looks at "workflow / step" of workflows' steps. A bulk action needs level 3 for it.
+	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
+	// level 3.
 	SearchSteps   bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -831,7 +835,7 @@ func (x *ExecutionFilter) GetSearchSteps() bool {
 
 type Attempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From 1. A lost lease and a snooze use no attempt: the run after them has the same number.
+	// The attempt's number, from 1. A lost lease and a snooze use no attempt, so the next run has the same number.
 	Number    uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Worker    string                 `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`
 	LeaseTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=lease_time,json=leaseTime,proto3" json:"lease_time,omitempty"`
@@ -843,7 +847,7 @@ type Attempt struct {
 	ErrorClass string `protobuf:"bytes,8,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The fencing token of the attempt's lease.
 	Token uint64 `protobuf:"fixed64,9,opt,name=token,proto3" json:"token,omitempty"`
-	// The last 8 KiB that the handler logged and printed. A success has none, unless it is a shell job's.
+	// The last 8 KiB that the handler logged and printed. Empty for a successful attempt, except for a shell job.
 	Output        string `protobuf:"bytes,10,opt,name=output,proto3" json:"output,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1506,8 +1510,8 @@ type ListDeadLettersRequest struct {
 	PageSize  uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
-	// The filter's namespace may stand in for `namespace`. For all namespaces at once, use ListExecutions with the
-	// state DEAD_LETTER and `unresolved`.
+	// The filter's namespace may be set instead of `namespace`. To list all namespaces at once, use ListExecutions with
+	// the state DEAD_LETTER and `unresolved`.
 	Filter        *ExecutionFilter `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`
 	NewestFirst   bool             `protobuf:"varint,6,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1663,7 +1667,7 @@ type FailureGroup struct {
 	// The shared message, with * for the parts that vary.
 	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
 	Count   uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// The part of `count` that can be replayed or discarded.
+	// The number of executions in `count` that are dead letters and can be replayed or discarded.
 	DeadLetters uint64 `protobuf:"varint,5,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// The earliest and the latest change_time.
 	FirstTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
@@ -1851,9 +1855,10 @@ func (x *FailedStep) GetScheduledFor() *timestamppb.Timestamp {
 
 type ListFailureGroupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without states: executions that wait for a retry, and dead letters that were neither replayed nor discarded.
+	// If the filter has no states, it selects the executions that wait for a retry, and the dead letters that were
+	// neither replayed nor discarded.
 	Filter *ExecutionFilter `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
-	// The most groups in a page, 1–1,000; 100 when 0.
+	// The maximum number of groups on a page, 1–1,000; 100 when 0.
 	PageSize      uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read          *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
@@ -1921,7 +1926,7 @@ func (x *ListFailureGroupsRequest) GetRead() *ReadOptions {
 
 type ListFailureGroupsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The largest first.
+	// Sorted by count, the largest first.
 	Groups        []*FailureGroup `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	NextPageToken string          `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Index         uint64          `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
@@ -1992,7 +1997,7 @@ type ReplayDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1–1,000 executions in DEAD_LETTER.
 	ExecutionIds []uint64 `protobuf:"varint,1,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	// A dead letter has one replay, whatever the id.
+	// A dead letter is replayed at most once, with or without a request id.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2099,7 +2104,7 @@ type DiscardDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1–1,000 executions in DEAD_LETTER.
 	ExecutionIds []uint64 `protobuf:"varint,1,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
-	// A dead letter is discarded once, whatever the id.
+	// A dead letter is discarded at most once, with or without a request id.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2196,7 +2201,8 @@ func (x *DiscardDeadLettersResponse) GetIndex() uint64 {
 type ListOccurrencesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	JobId uint64                 `protobuf:"varint,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	// The range includes start and excludes end. An unset bound is open. Skipped ranges that reach into it are listed.
+	// The range includes start and excludes end. An unset bound is open. A range of skipped occurrences is listed if it
+	// overlaps this range.
 	Start     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
 	End       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	PageSize  uint32                 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
@@ -2287,7 +2293,7 @@ func (x *ListOccurrencesRequest) GetJobName() *JobName {
 	return nil
 }
 
-// A scheduled time, or several neighbouring ones that were skipped for the same reason.
+// A scheduled time, or several consecutive scheduled times that were skipped for the same reason.
 type Occurrence struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ScheduledFor *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=scheduled_for,json=scheduledFor,proto3" json:"scheduled_for,omitempty"`
@@ -2484,7 +2490,7 @@ func (x *ListOccurrencesResponse) GetProgress() *SearchProgress {
 type CancelExecutionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one execution.
+	// Works like PauseJobRequest.request_id, scoped to the execution.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2590,7 +2596,8 @@ func (x *CancelExecutionResponse) GetIndex() uint64 {
 type RetryExecutionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// A repeated request with this id brings no later retry forward.
+	// Repeating the request with this id has no effect, even if the execution has failed again and waits for another
+	// retry.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2642,7 +2649,7 @@ func (x *RetryExecutionRequest) GetRequestId() string {
 
 type RetryExecutionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// PENDING, unless a worker has taken it already.
+	// The execution is PENDING, unless a worker has already leased it.
 	Execution     *Execution `protobuf:"bytes,1,opt,name=execution,proto3" json:"execution,omitempty"`
 	Index         uint64     `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2698,7 +2705,8 @@ type RetryJobRequest struct {
 	JobId uint64                 `protobuf:"varint,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Finds the job by its name instead of its id.
 	JobName *JobName `protobuf:"bytes,2,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
-	// A repeated request with this id gets the first answer, and brings no later retry forward.
+	// Repeating the request with this id returns the original response. It does not affect retries that were scheduled
+	// since.
 	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

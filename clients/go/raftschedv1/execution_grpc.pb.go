@@ -37,33 +37,35 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// An execution records the running of one occurrence of a job.
+// An execution is the record of running one occurrence of a job, through all its attempts.
 type ExecutionServiceClient interface {
 	// Returns an execution with its newest attempts.
 	GetExecution(ctx context.Context, in *GetExecutionRequest, opts ...grpc.CallOption) (*GetExecutionResponse, error)
-	// Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-	// repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+	// Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+	// matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
 	ListExecutions(ctx context.Context, in *ListExecutionsRequest, opts ...grpc.CallOption) (*ListExecutionsResponse, error)
 	// Lists the occurrences of one job that did not run, with the reason, oldest first.
 	ListSkippedOccurrences(ctx context.Context, in *ListSkippedOccurrencesRequest, opts ...grpc.CallOption) (*ListSkippedOccurrencesResponse, error)
-	// Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-	// short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+	// Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+	// may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+	// executions first.
 	ListOccurrences(ctx context.Context, in *ListOccurrencesRequest, opts ...grpc.CallOption) (*ListOccurrencesResponse, error)
 	// Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it.
 	CancelExecution(ctx context.Context, in *CancelExecutionRequest, opts ...grpc.CallOption) (*CancelExecutionResponse, error)
-	// Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-	// with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+	// Needs cluster level 3.
 	RetryExecution(ctx context.Context, in *RetryExecutionRequest, opts ...grpc.CallOption) (*RetryExecutionResponse, error)
-	// Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3.
+	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*RetryJobResponse, error)
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(ctx context.Context, in *GetResultRequest, opts ...grpc.CallOption) (*GetResultResponse, error)
-	// Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-	// page may be short; see SearchProgress.
+	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
-	// Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-	// executions, so add up the groups of equal id over all pages.
+	// Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+	// executions, so add up the groups with equal ids over all pages.
 	ListFailureGroups(ctx context.Context, in *ListFailureGroupsRequest, opts ...grpc.CallOption) (*ListFailureGroupsResponse, error)
 	// Starts a new execution for each dead letter. Repeating it returns the same executions.
 	ReplayDeadLetters(ctx context.Context, in *ReplayDeadLettersRequest, opts ...grpc.CallOption) (*ReplayDeadLettersResponse, error)
@@ -204,33 +206,35 @@ func (c *executionServiceClient) DiscardDeadLetters(ctx context.Context, in *Dis
 // All implementations must embed UnimplementedExecutionServiceServer
 // for forward compatibility.
 //
-// An execution records the running of one occurrence of a job.
+// An execution is the record of running one occurrence of a job, through all its attempts.
 type ExecutionServiceServer interface {
 	// Returns an execution with its newest attempts.
 	GetExecution(context.Context, *GetExecutionRequest) (*GetExecutionResponse, error)
-	// Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-	// repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+	// Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+	// matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
 	ListExecutions(context.Context, *ListExecutionsRequest) (*ListExecutionsResponse, error)
 	// Lists the occurrences of one job that did not run, with the reason, oldest first.
 	ListSkippedOccurrences(context.Context, *ListSkippedOccurrencesRequest) (*ListSkippedOccurrencesResponse, error)
-	// Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-	// short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+	// Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+	// may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+	// executions first.
 	ListOccurrences(context.Context, *ListOccurrencesRequest) (*ListOccurrencesResponse, error)
 	// Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it.
 	CancelExecution(context.Context, *CancelExecutionRequest) (*CancelExecutionResponse, error)
-	// Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-	// with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+	// Needs cluster level 3.
 	RetryExecution(context.Context, *RetryExecutionRequest) (*RetryExecutionResponse, error)
-	// Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3.
+	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
 	RetryJob(context.Context, *RetryJobRequest) (*RetryJobResponse, error)
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error)
-	// Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-	// page may be short; see SearchProgress.
+	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+	// With a filter, a page may be short; see SearchProgress.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
-	// Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-	// executions, so add up the groups of equal id over all pages.
+	// Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+	// executions, so add up the groups with equal ids over all pages.
 	ListFailureGroups(context.Context, *ListFailureGroupsRequest) (*ListFailureGroupsResponse, error)
 	// Starts a new execution for each dead letter. Repeating it returns the same executions.
 	ReplayDeadLetters(context.Context, *ReplayDeadLettersRequest) (*ReplayDeadLettersResponse, error)

@@ -27,13 +27,13 @@ type ExplainReason int32
 
 const (
 	ExplainReason_EXPLAIN_REASON_UNSPECIFIED ExplainReason = 0
-	// The answering node reaches no majority.
+	// The responding node cannot reach a majority.
 	ExplainReason_EXPLAIN_REASON_NO_QUORUM ExplainReason = 1
 	// The disks are nearly full, so calls that add work are refused.
 	ExplainReason_EXPLAIN_REASON_DISKS_FULL ExplainReason = 2
 	// The replicated clock is ahead of the nodes' clocks, and stands still.
 	ExplainReason_EXPLAIN_REASON_CLOCK_AHEAD ExplainReason = 3
-	// Ready executions wait for these reasons.
+	// The reasons from here to WORKERS_BUSY explain why a ready execution waits. This one means that its queue is paused.
 	ExplainReason_EXPLAIN_REASON_QUEUE_PAUSED ExplainReason = 10
 	ExplainReason_EXPLAIN_REASON_NO_WORKER    ExplainReason = 11
 	// Workers serve the queue, but none has the handler.
@@ -44,14 +44,15 @@ const (
 	ExplainReason_EXPLAIN_REASON_LIMIT_FULL            ExplainReason = 14
 	ExplainReason_EXPLAIN_REASON_RATE_LIMITED          ExplainReason = 15
 	ExplainReason_EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN ExplainReason = 16
-	// Workers died while they held the execution, so it waits for a worker that runs little else.
+	// Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
 	ExplainReason_EXPLAIN_REASON_SUSPECTED             ExplainReason = 17
 	ExplainReason_EXPLAIN_REASON_HIGHER_PRIORITY_FIRST ExplainReason = 18
-	// Nothing is in the way but the other work of the queue's workers.
+	// The queue's workers are busy with other executions; there is no other obstacle.
 	ExplainReason_EXPLAIN_REASON_WORKERS_BUSY ExplainReason = 19
 	// The queue has no ready or running executions.
 	ExplainReason_EXPLAIN_REASON_IDLE ExplainReason = 20
-	// These reasons give the state of an execution that is not ready.
+	// The reasons from here to CANCELLED give the state of an execution that is not ready. This one means that it is
+	// running.
 	ExplainReason_EXPLAIN_REASON_RUNNING ExplainReason = 30
 	// An attempt failed, and the next waits for its backoff.
 	ExplainReason_EXPLAIN_REASON_BACKOFF   ExplainReason = 31
@@ -61,7 +62,8 @@ const (
 	ExplainReason_EXPLAIN_REASON_FAILED ExplainReason = 34
 	// The job or the execution was cancelled.
 	ExplainReason_EXPLAIN_REASON_CANCELLED ExplainReason = 35
-	// A job waits, or skipped an occurrence, for these reasons.
+	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
+	// job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
 	// The scheduled time has come, but the job's jitter delays it.
 	ExplainReason_EXPLAIN_REASON_JITTER ExplainReason = 41
@@ -82,13 +84,14 @@ const (
 	ExplainReason_EXPLAIN_REASON_MISSED           ExplainReason = 50
 	ExplainReason_EXPLAIN_REASON_START_DEADLINE   ExplainReason = 51
 	ExplainReason_EXPLAIN_REASON_SCHEDULE_CHANGED ExplainReason = 52
-	// A schedule has no tick at the expected time for these reasons.
+	// The reasons from here on explain why a schedule has no tick at the expected time. This one means that the schedule
+	// does not include that time.
 	ExplainReason_EXPLAIN_REASON_NOT_SCHEDULED     ExplainReason = 60
 	ExplainReason_EXPLAIN_REASON_CALENDAR_MOVED    ExplainReason = 61
 	ExplainReason_EXPLAIN_REASON_CALENDAR_EXCLUDED ExplainReason = 62
 	// An exclude expression covers the time.
 	ExplainReason_EXPLAIN_REASON_EXCLUDED ExplainReason = 63
-	// Clocks went forward over the time.
+	// The time did not exist, because the clocks went forward.
 	ExplainReason_EXPLAIN_REASON_CLOCK_CHANGE    ExplainReason = 64
 	ExplainReason_EXPLAIN_REASON_NOT_CREATED_YET ExplainReason = 65
 	// No record of that time is kept, or the search did not reach it.
@@ -221,14 +224,15 @@ type ExplainRequest struct {
 	//	*ExplainRequest_ExecutionId
 	//	*ExplainRequest_Queue
 	Subject isExplainRequest_Subject `protobuf_oneof:"subject"`
-	// Only for a job: asks about some of its scheduled times, past or future, instead of the present.
+	// Only for a job: asks about its scheduled times in a past or future period, instead of its present state.
 	//
 	// Types that are valid to be assigned to When:
 	//
 	//	*ExplainRequest_Time
 	//	*ExplainRequest_Day
 	When isExplainRequest_When `protobuf_oneof:"when"`
-	// The IANA time zone of `day` and of the times in sentences. The job's own zone when empty, or else UTC.
+	// The IANA time zone of `day` and of the times in the response's sentences. When empty, it is the job's time zone, or
+	// else UTC.
 	TimeZone      string       `protobuf:"bytes,7,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
 	Read          *ReadOptions `protobuf:"bytes,8,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -395,7 +399,7 @@ func (*ExplainRequest_Day) isExplainRequest_When() {}
 
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The main answer.
+	// The main explanation.
 	Explanation *Explanation `protobuf:"bytes,1,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	// Further facts, the most important first: other obstacles, the last run, or other runs of that day.
 	Also          []*Explanation `protobuf:"bytes,2,rep,name=also,proto3" json:"also,omitempty"`
@@ -458,9 +462,9 @@ func (x *ExplainResponse) GetIndex() uint64 {
 type Explanation struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason ExplainReason          `protobuf:"varint,1,opt,name=reason,proto3,enum=raftsched.v1.ExplainReason" json:"reason,omitempty"`
-	// One sentence for people. Its wording may change between releases.
+	// One human-readable sentence. Its wording may change between releases.
 	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
-	// One sentence on what would change it; empty if nothing needs to be done.
+	// One sentence that says what would change the situation; empty if nothing needs to be done.
 	Remedy string `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// A command line that carries out the remedy or shows more; may be empty.
 	Command string `protobuf:"bytes,4,opt,name=command,proto3" json:"command,omitempty"`
@@ -470,9 +474,9 @@ type Explanation struct {
 	Queue       string `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The time at which the wait ends by itself, if it is known.
 	Until *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=until,proto3" json:"until,omitempty"`
-	// Up to 10 jobs in the way: the upstreams, or the jobs that fill a limit or hold a key.
+	// Up to 10 blocking jobs: the upstreams, or the jobs that use up a limit or a concurrency key.
 	BlockingJobIds []uint64 `protobuf:"varint,9,rep,packed,name=blocking_job_ids,json=blockingJobIds,proto3" json:"blocking_job_ids,omitempty"`
-	// Up to 10 executions in the way.
+	// Up to 10 blocking executions.
 	BlockingExecutionIds []uint64 `protobuf:"varint,10,rep,packed,name=blocking_execution_ids,json=blockingExecutionIds,proto3" json:"blocking_execution_ids,omitempty"`
 	// The stored error of a failure, and its class.
 	Error         string `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`

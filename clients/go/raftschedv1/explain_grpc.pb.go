@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type ExplainServiceClient interface {
-	// Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-	// quorum answers from its own state, unless the read is linearizable.
+	// Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+	// without a quorum responds from its local state, unless the read is linearizable.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
 }
 
@@ -53,8 +53,8 @@ func (c *explainServiceClient) Explain(ctx context.Context, in *ExplainRequest, 
 // All implementations must embed UnimplementedExplainServiceServer
 // for forward compatibility.
 type ExplainServiceServer interface {
-	// Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-	// quorum answers from its own state, unless the read is linearizable.
+	// Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+	// without a quorum responds from its local state, unless the read is linearizable.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
 	mustEmbedUnimplementedExplainServiceServer()
 }

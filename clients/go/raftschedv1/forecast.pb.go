@@ -78,14 +78,14 @@ func (x *GetLoadRequest) GetRead() *ReadOptions {
 
 type GetLoadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The time of the count. A node may reuse a costly count for a few seconds.
+	// The time at which the counts were taken. A node may cache an expensive count for a few seconds.
 	CountTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=count_time,json=countTime,proto3" json:"count_time,omitempty"`
-	// The first entry is the rest of the present minute. The counts include every tick of recurring jobs, and retries
-	// in their backoff. They leave out backfills and jobs that wait for upstreams, and foresee no skips.
+	// The first entry is the rest of the present minute. The counts include every tick of recurring jobs, and retries in
+	// their backoff. They exclude backfills and jobs that wait for upstreams, and assume that no occurrence is skipped.
 	Minutes []*LoadMinute `protobuf:"bytes,2,rep,name=minutes,proto3" json:"minutes,omitempty"`
 	// Jobs and retries that are due but not fired. The whole backlog is overdue + ready.
 	Overdue uint64 `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
-	// The due time of the oldest of these; unset if there is none.
+	// The earliest due time among the overdue jobs and retries; unset if there is none.
 	OldestOverdueTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=oldest_overdue_time,json=oldestOverdueTime,proto3" json:"oldest_overdue_time,omitempty"`
 	// True if there were too many jobs to read, so that `minutes` and `overdue` are scaled up from a sample.
 	Estimated bool `protobuf:"varint,5,opt,name=estimated,proto3" json:"estimated,omitempty"`
@@ -247,7 +247,7 @@ type ListClockChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How many days to look ahead, 1–400; 366 when 0.
 	Days uint32 `protobuf:"varint,1,opt,name=days,proto3" json:"days,omitempty"`
-	// The most schedules with a clock change that a page covers, 1–1,000; 100 when 0.
+	// The maximum number of schedules with a clock change that a page covers, 1–1,000; 100 when 0.
 	PageSize      uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken     string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read          *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
@@ -380,11 +380,11 @@ type ClockChange struct {
 	Time     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
 	// Positive if clocks go forward.
 	Shift *durationpb.Duration `protobuf:"bytes,3,opt,name=shift,proto3" json:"shift,omitempty"`
-	// A sentence for people.
+	// A human-readable sentence.
 	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	// The number of jobs with a schedule in this zone.
 	Jobs uint64 `protobuf:"varint,5,opt,name=jobs,proto3" json:"jobs,omitempty"`
-	// The schedules with ticks in the time that is skipped or comes twice.
+	// The schedules that have ticks in the local time that is skipped or repeated.
 	Affected      []*AffectedSchedule `protobuf:"bytes,6,rep,name=affected,proto3" json:"affected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -534,7 +534,8 @@ func (x *AffectedSchedule) GetMark() *ScheduleMark {
 
 type CompareSchedulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The schedule before the change: that of a registered job, or one as in PreviewScheduleRequest.job.
+	// The schedule before the change: either a registered job's schedule, or a job given as in
+	// PreviewScheduleRequest.job.
 	//
 	// Types that are valid to be assigned to Old:
 	//
@@ -542,7 +543,8 @@ type CompareSchedulesRequest struct {
 	//	*CompareSchedulesRequest_JobName
 	//	*CompareSchedulesRequest_OldJob
 	Old isCompareSchedulesRequest_Old `protobuf_oneof:"old"`
-	// The schedule after the change. A registered job lends its namespace, name and handler where these are unset.
+	// The schedule after the change. If the old schedule is a registered job's, an unset namespace, name or handler is
+	// taken from that job.
 	NewJob *Job `protobuf:"bytes,4,opt,name=new_job,json=newJob,proto3" json:"new_job,omitempty"`
 	// Only ticks after this time are compared; now when unset.
 	After *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
@@ -663,7 +665,7 @@ type CompareSchedulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first times at which either schedule ticks, ascending.
 	Ticks []*ComparedTick `protobuf:"bytes,1,rep,name=ticks,proto3" json:"ticks,omitempty"`
-	// The first `count` ticks of each schedule, with its description and marks.
+	// The first `count` ticks of each schedule, with its description and annotations.
 	OldPreview    *PreviewScheduleResponse `protobuf:"bytes,2,opt,name=old_preview,json=oldPreview,proto3" json:"old_preview,omitempty"`
 	NewPreview    *PreviewScheduleResponse `protobuf:"bytes,3,opt,name=new_preview,json=newPreview,proto3" json:"new_preview,omitempty"`
 	Index         uint64                   `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`

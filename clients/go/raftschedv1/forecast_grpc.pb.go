@@ -28,12 +28,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Looks ahead, and changes nothing.
+// Predicts load and the effects of schedules. No call changes anything.
 type ForecastServiceClient interface {
 	// Returns the present backlog, and the number of runs that come due in each coming minute.
 	GetLoad(ctx context.Context, in *GetLoadRequest, opts ...grpc.CallOption) (*GetLoadResponse, error)
-	// Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-	// a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+	// Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+	// covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+	// empty and still have a next_page_token.
 	ListClockChanges(ctx context.Context, in *ListClockChangesRequest, opts ...grpc.CallOption) (*ListClockChangesResponse, error)
 	// Shows the ticks that a change of schedule would keep, remove and add.
 	CompareSchedules(ctx context.Context, in *CompareSchedulesRequest, opts ...grpc.CallOption) (*CompareSchedulesResponse, error)
@@ -81,12 +82,13 @@ func (c *forecastServiceClient) CompareSchedules(ctx context.Context, in *Compar
 // All implementations must embed UnimplementedForecastServiceServer
 // for forward compatibility.
 //
-// Looks ahead, and changes nothing.
+// Predicts load and the effects of schedules. No call changes anything.
 type ForecastServiceServer interface {
 	// Returns the present backlog, and the number of runs that come due in each coming minute.
 	GetLoad(context.Context, *GetLoadRequest) (*GetLoadResponse, error)
-	// Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-	// a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+	// Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+	// covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+	// empty and still have a next_page_token.
 	ListClockChanges(context.Context, *ListClockChangesRequest) (*ListClockChangesResponse, error)
 	// Shows the ticks that a change of schedule would keep, remove and add.
 	CompareSchedules(context.Context, *CompareSchedulesRequest) (*CompareSchedulesResponse, error)

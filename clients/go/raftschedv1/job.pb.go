@@ -25,16 +25,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// `scheduled_for` is the scheduled time in either mode.
+// The direction in which jitter moves an occurrence's due time. Its `scheduled_for` stays the scheduled time in both
+// modes.
 type JitterMode int32
 
 const (
-	// AFTER.
+	// Means AFTER.
 	JitterMode_JITTER_MODE_UNSPECIFIED JitterMode = 0
-	// Due from its scheduled time to the whole jitter after it.
+	// The occurrence is due between its scheduled time and the scheduled time plus the jitter.
 	JitterMode_JITTER_MODE_AFTER JitterMode = 1
-	// Due up to the whole jitter before or after the scheduled time, by the same share each time. An occurrence whose due
-	// time precedes the job's registration or update is due at once.
+	// The occurrence is due up to the jitter before or after its scheduled time. The offset is the same for all
+	// occurrences of a job. An occurrence whose due time precedes the job's registration or update is due at once.
 	JitterMode_JITTER_MODE_AROUND JitterMode = 2
 )
 
@@ -83,7 +84,7 @@ func (JitterMode) EnumDescriptor() ([]byte, []int) {
 type GapPolicy int32
 
 const (
-	// SHIFT.
+	// Means SHIFT.
 	GapPolicy_GAP_POLICY_UNSPECIFIED GapPolicy = 0
 	// The tick fires at the first instant after the gap.
 	GapPolicy_GAP_POLICY_SHIFT GapPolicy = 1
@@ -131,11 +132,11 @@ func (GapPolicy) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{1}
 }
 
-// The policy for a fixed time of day that comes twice when clocks go back.
+// The policy for a fixed time of day that occurs twice when clocks go back.
 type FoldPolicy int32
 
 const (
-	// FIRST.
+	// Means FIRST.
 	FoldPolicy_FOLD_POLICY_UNSPECIFIED FoldPolicy = 0
 	FoldPolicy_FOLD_POLICY_FIRST       FoldPolicy = 1
 	FoldPolicy_FOLD_POLICY_LAST        FoldPolicy = 2
@@ -188,12 +189,12 @@ func (FoldPolicy) EnumDescriptor() ([]byte, []int) {
 type CalendarRule int32
 
 const (
-	// EXCLUDE.
+	// Means EXCLUDE.
 	CalendarRule_CALENDAR_RULE_UNSPECIFIED CalendarRule = 0
-	// A tick within the calendar is left out.
+	// A tick within the calendar is excluded.
 	CalendarRule_CALENDAR_RULE_EXCLUDE CalendarRule = 1
 	// A tick within the calendar moves to the same time on the next day when no calendar or exclusion covers it, by at
-	// most 366 days. Ticks that land on the same time run once. For schedules of at most 96 ticks a day.
+	// most 366 days. Ticks that land on the same time run once. Only for schedules with at most 96 ticks a day.
 	CalendarRule_CALENDAR_RULE_NEXT_OPEN_DAY CalendarRule = 2
 )
 
@@ -238,21 +239,22 @@ func (CalendarRule) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
-// The rule decides when a dependent job runs. An upstream succeeds with its execution. It fails when that execution
-// becomes a dead letter, or when its own rule cannot be met. A cancelled or removed upstream counts as skipped: neither
-// success nor failure. A successful replay turns a failure into a success, for dependents that have not run.
+// The rule decides when a dependent job runs. An upstream succeeds when its execution succeeds. It fails when that
+// execution becomes a dead letter, or when the upstream's own rule cannot be met. A cancelled or removed upstream
+// counts as skipped, which is neither success nor failure. A successful replay turns a failure into a success, for
+// downstream jobs that have not run.
 type DependencyRule int32
 
 const (
-	// ALL_SUCCESS.
+	// Means ALL_SUCCESS.
 	DependencyRule_DEPENDENCY_RULE_UNSPECIFIED DependencyRule = 0
-	// Every upstream has succeeded. A failed or skipped upstream excludes the job.
+	// Every upstream has succeeded. The job does not run if an upstream fails or is skipped.
 	DependencyRule_DEPENDENCY_RULE_ALL_SUCCESS DependencyRule = 1
 	// Every upstream has ended, in any way.
 	DependencyRule_DEPENDENCY_RULE_ALL_DONE DependencyRule = 2
-	// One upstream has succeeded, whatever the others do. The job is excluded once all have ended without a success.
+	// At least one upstream has succeeded. The job does not run if all upstreams end without a success.
 	DependencyRule_DEPENDENCY_RULE_ANY_SUCCESS DependencyRule = 3
-	// Every upstream has succeeded or was skipped. A failure excludes the job.
+	// Every upstream has succeeded or was skipped. The job does not run if an upstream fails.
 	DependencyRule_DEPENDENCY_RULE_NONE_FAILED DependencyRule = 4
 )
 
@@ -305,7 +307,7 @@ func (DependencyRule) EnumDescriptor() ([]byte, []int) {
 type Backoff int32
 
 const (
-	// EXPONENTIAL.
+	// Means EXPONENTIAL.
 	Backoff_BACKOFF_UNSPECIFIED Backoff = 0
 	// The delay starts at initial_backoff, and grows by the multiplier each time.
 	Backoff_BACKOFF_EXPONENTIAL Backoff = 1
@@ -361,13 +363,14 @@ func (Backoff) EnumDescriptor() ([]byte, []int) {
 type OverlapPolicy int32
 
 const (
-	// SKIP for cron and interval, ALLOW for dependencies.
+	// Means SKIP for cron and interval jobs, and ALLOW for dependent jobs.
 	OverlapPolicy_OVERLAP_POLICY_UNSPECIFIED OverlapPolicy = 0
 	// An occurrence that comes due while the previous one is not finished is recorded as skipped.
 	OverlapPolicy_OVERLAP_POLICY_SKIP OverlapPolicy = 1
 	// The occurrence runs. If overlap_limit executions are unfinished, it is recorded as skipped.
 	OverlapPolicy_OVERLAP_POLICY_ALLOW OverlapPolicy = 2
-	// The occurrence waits for earlier ones to finish. If overlap_limit already wait, it is recorded as skipped.
+	// The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is recorded
+	// as skipped.
 	OverlapPolicy_OVERLAP_POLICY_QUEUE OverlapPolicy = 3
 	// The unfinished executions are cancelled, and the occurrence runs.
 	OverlapPolicy_OVERLAP_POLICY_REPLACE OverlapPolicy = 4
@@ -423,15 +426,15 @@ func (OverlapPolicy) EnumDescriptor() ([]byte, []int) {
 type CatchUpPolicy int32
 
 const (
-	// LATEST.
+	// Means LATEST.
 	CatchUpPolicy_CATCH_UP_POLICY_UNSPECIFIED CatchUpPolicy = 0
 	// The latest missed occurrence runs. The others are recorded as one skipped range.
 	CatchUpPolicy_CATCH_UP_POLICY_LATEST CatchUpPolicy = 1
 	// Each missed occurrence runs, up to the latest 10,000. They fire faster than they finish, so OVERLAP_POLICY_SKIP
 	// would skip all but the first. Combine this policy with ALLOW, QUEUE or catch_up_interval.
 	CatchUpPolicy_CATCH_UP_POLICY_ALL CatchUpPolicy = 2
-	// No missed occurrence runs, except the latest if it is at most catch_up_window (a minute when unset) late and was not
-	// missed in a pause.
+	// Missed occurrences do not run. As an exception, the latest one runs if it is at most catch_up_window late (a minute
+	// when unset) and was not missed during a pause.
 	CatchUpPolicy_CATCH_UP_POLICY_NONE CatchUpPolicy = 3
 )
 
@@ -627,7 +630,7 @@ func (RunOutcome) EnumDescriptor() ([]byte, []int) {
 type JobOrder int32
 
 const (
-	// OLDEST.
+	// Means OLDEST.
 	JobOrder_JOB_ORDER_UNSPECIFIED JobOrder = 0
 	JobOrder_JOB_ORDER_OLDEST      JobOrder = 1
 	JobOrder_JOB_ORDER_NEWEST      JobOrder = 2
@@ -687,7 +690,7 @@ const (
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_CLOCK_CHANGE ScheduleMarkKind = 1
 	// Clocks go forward over a tick, which fires right after the gap.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_GAP_SHIFTED ScheduleMarkKind = 2
-	// Clocks go forward over a tick, which is left out.
+	// Clocks go forward over a tick, which does not fire.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_GAP_SKIPPED ScheduleMarkKind = 3
 	// Clocks go back over a tick, which fires once.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_FOLD_ONCE ScheduleMarkKind = 4
@@ -695,7 +698,7 @@ const (
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_FOLD_TWICE        ScheduleMarkKind = 5
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_CALENDAR_MOVED    ScheduleMarkKind = 6
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED ScheduleMarkKind = 7
-	// An exclude expression leaves ticks out.
+	// Ticks are removed by an exclude expression.
 	ScheduleMarkKind_SCHEDULE_MARK_KIND_EXCLUDED ScheduleMarkKind = 8
 )
 
@@ -754,7 +757,7 @@ func (ScheduleMarkKind) EnumDescriptor() ([]byte, []int) {
 
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Output only. Dense, ascending in order of registration.
+	// Output only. Ids are consecutive, in order of registration.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// 1–63 characters of [a-z0-9-]; "default" when empty.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -762,16 +765,16 @@ type Job struct {
 	Name *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	// The function a worker runs, such as "reports.nightly". 1–200 characters of [A-Za-z0-9_.:/-].
 	Handler string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Up to 256 KiB, handed to the handler as it is.
+	// Up to 256 KiB, passed to the handler unchanged.
 	Payload []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	// "application/octet-stream" when empty.
 	ContentType string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	// "default" when empty; 1–63 characters of [a-z0-9._-].
 	Queue string `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	// 0 (default) to 9. Higher priorities are leased first, but one in ten executions leased from a queue goes to the
-	// lower priorities in turn.
+	// 0 (default) to 9. Higher priorities are leased first, but every tenth execution leased from a queue is taken from
+	// the lower priorities, round-robin.
 	Priority uint32 `protobuf:"varint,8,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Up to 100 characters; tenants of equal priority are served in turn, by their weights (limit.proto).
+	// Up to 100 characters. Within a priority, tenants are served by weighted round-robin; see Limit.weight.
 	Tenant string `protobuf:"bytes,9,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Up to 32; keys 1–63 characters of [a-z0-9._/-], values up to 200 characters.
 	Labels map[string]string `protobuf:"bytes,10,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -783,13 +786,14 @@ type Job struct {
 	//	*Job_Dependencies
 	//	*Job_Delay
 	Schedule isJob_Schedule `protobuf_oneof:"schedule"`
-	// Each occurrence is delayed by a fixed share of this, derived from the job's id, or moved as jitter_mode says. 0–1 h;
-	// with AROUND at most half the time between two ticks.
+	// Each occurrence is delayed by a fixed fraction of this duration, which is derived from the job's id; see also
+	// jitter_mode. 0–1 h; with AROUND at most half the time between two ticks.
 	Jitter *durationpb.Duration `protobuf:"bytes,15,opt,name=jitter,proto3" json:"jitter,omitempty"`
 	Retry  *RetryPolicy         `protobuf:"bytes,16,opt,name=retry,proto3" json:"retry,omitempty"`
 	// An attempt fails this long after its lease was granted. No timeout when unset.
 	RunTimeout *durationpb.Duration `protobuf:"bytes,17,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
-	// An occurrence that no worker has taken this long after its time is skipped. 1 s to 30 days, longer than the jitter.
+	// An occurrence is skipped if no worker has leased it this long after its scheduled time. 1 s to 30 days, and longer
+	// than the jitter.
 	StartDeadline *durationpb.Duration `protobuf:"bytes,18,opt,name=start_deadline,json=startDeadline,proto3" json:"start_deadline,omitempty"`
 	// For jobs with a cron or an interval, and for jobs with a recurring upstream.
 	Overlap OverlapPolicy `protobuf:"varint,19,opt,name=overlap,proto3,enum=raftsched.v1.OverlapPolicy" json:"overlap,omitempty"`
@@ -797,58 +801,62 @@ type Job struct {
 	CatchUp   CatchUpPolicy `protobuf:"varint,20,opt,name=catch_up,json=catchUp,proto3,enum=raftsched.v1.CatchUpPolicy" json:"catch_up,omitempty"`
 	Retention *Retention    `protobuf:"bytes,21,opt,name=retention,proto3" json:"retention,omitempty"`
 	// A cron or interval job is COMPLETED once this many occurrences of its schedule have fired or wait in the overlap
-	// queue. Occurrences skipped instead of fired do not count. An occurrence that fired and then missed its start
-	// deadline does. 0: no end.
+	// queue. Occurrences that were skipped instead of fired do not count, but an occurrence that fired and then missed
+	// its start deadline counts. 0 means no limit.
 	MaxRuns uint32 `protobuf:"varint,22,opt,name=max_runs,json=maxRuns,proto3" json:"max_runs,omitempty"`
-	// QUEUE: how many occurrences may wait, 1–1,000, 100 when 0. ALLOW: how many may be unfinished at once, 0: any number.
+	// With the overlap policy QUEUE: how many occurrences may wait, 1–1,000; 100 when 0. With ALLOW: how many executions
+	// may be unfinished at once; unlimited when 0.
 	OverlapLimit uint32 `protobuf:"varint,23,opt,name=overlap_limit,json=overlapLimit,proto3" json:"overlap_limit,omitempty"`
 	// Occurrences missed by more than this are recorded as skipped. 1 s to 10 years; no bound when unset.
 	CatchUpWindow *durationpb.Duration `protobuf:"bytes,24,opt,name=catch_up_window,json=catchUpWindow,proto3" json:"catch_up_window,omitempty"`
-	// At most so many missed occurrences run, the latest ones. With CATCH_UP_POLICY_ALL; 1–10,000, 10,000 when 0.
+	// The maximum number of missed occurrences that run; the latest are chosen. Only with CATCH_UP_POLICY_ALL. 1–10,000;
+	// 10,000 when 0.
 	CatchUpLimit uint32 `protobuf:"varint,25,opt,name=catch_up_limit,json=catchUpLimit,proto3" json:"catch_up_limit,omitempty"`
 	// Missed occurrences fire at least this far apart, 1 s to a day; at once when unset. The value must be less than an
 	// interval's `every`, or the job would never catch up. Only with CATCH_UP_POLICY_ALL.
 	CatchUpInterval *durationpb.Duration `protobuf:"bytes,26,opt,name=catch_up_interval,json=catchUpInterval,proto3" json:"catch_up_interval,omitempty"`
 	// At most concurrency_limit executions with this key are leased or running at once, over all jobs of the namespace.
-	// The key has up to 100 characters. The limit needs a key, and is 1–1,000,000; unset means 1. If jobs give one key
-	// different limits, each job goes by its own.
+	// The key has up to 100 characters. The limit needs a key, and is 1–1,000,000; unset means 1. If jobs with the same
+	// key have different limits, each job's executions are checked against that job's limit.
 	ConcurrencyKey   string `protobuf:"bytes,27,opt,name=concurrency_key,json=concurrencyKey,proto3" json:"concurrency_key,omitempty"`
 	ConcurrencyLimit uint32 `protobuf:"varint,28,opt,name=concurrency_limit,json=concurrencyLimit,proto3" json:"concurrency_limit,omitempty"`
-	// Pauses the job once so many executions in a row became dead letters. 0: never.
+	// Pauses the job after this many consecutive executions have become dead letters. 0 means never.
 	PauseAfterFailures uint32 `protobuf:"varint,29,opt,name=pause_after_failures,json=pauseAfterFailures,proto3" json:"pause_after_failures,omitempty"`
-	// Output only, from here on.
+	// This field and the following fields are output only, except for jitter_mode, start_delay and end_delay.
 	State      JobState               `protobuf:"varint,30,opt,name=state,proto3,enum=raftsched.v1.JobState" json:"state,omitempty"`
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// The next occurrence's scheduled time; unset when there is none.
 	NextRunTime *timestamppb.Timestamp `protobuf:"bytes,32,opt,name=next_run_time,json=nextRunTime,proto3" json:"next_run_time,omitempty"`
-	// The newest execution; 0 when it has not fired yet.
+	// The id of the newest execution; 0 if the job has not fired yet.
 	LastExecutionId uint64                 `protobuf:"varint,33,opt,name=last_execution_id,json=lastExecutionId,proto3" json:"last_execution_id,omitempty"`
 	CancelTime      *timestamppb.Timestamp `protobuf:"bytes,34,opt,name=cancel_time,json=cancelTime,proto3" json:"cancel_time,omitempty"`
 	// Changes with every change of the job's settings; see UpdateJobRequest.
 	Etag string `protobuf:"bytes,35,opt,name=etag,proto3" json:"etag,omitempty"`
-	// While PAUSED: why, and since when. A COMPLETED job has the time while a pause holds its queued runs or backfill.
+	// The reason and the time of the pause, while the job is PAUSED. A COMPLETED job has a pause_time too while its
+	// queued runs or its backfill are paused.
 	PauseNote string                 `protobuf:"bytes,36,opt,name=pause_note,json=pauseNote,proto3" json:"pause_note,omitempty"`
 	PauseTime *timestamppb.Timestamp `protobuf:"bytes,37,opt,name=pause_time,json=pauseTime,proto3" json:"pause_time,omitempty"`
-	// The workflow that the job was created in; 0: none.
+	// The id of the workflow that the job belongs to; 0 if there is none.
 	WorkflowId uint64 `protobuf:"varint,38,opt,name=workflow_id,json=workflowId,proto3" json:"workflow_id,omitempty"`
-	// The name of that workflow, if it has one, and the name of the job's step in it. Ignored in requests.
+	// The name of the job's workflow, if it has one, and the name of the job's step in it. Ignored in requests.
 	WorkflowName string `protobuf:"bytes,47,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
 	Step         string `protobuf:"bytes,48,opt,name=step,proto3" json:"step,omitempty"`
 	// The first cron expression in English, such as "at 02:30 every day". Ignored in requests.
 	CronWords string `protobuf:"bytes,53,opt,name=cron_words,json=cronWords,proto3" json:"cron_words,omitempty"`
-	// Execution.wait_reason of the newest occurrence that is due. In GetJob only; ignored in requests.
+	// Execution.wait_reason of the newest occurrence that is due. Set only by GetJob; ignored in requests.
 	WaitReason string `protobuf:"bytes,40,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
-	// The job is an UPSTREAM_FAILED one-off, and replays under way may bring it back. The search covers 5,000
-	// dependencies. In GetJob only; ignored in requests. Since 0.3.0.
+	// True if the job is an UPSTREAM_FAILED one-off that may still run, because dead letters upstream of it are being
+	// replayed. The search for such replays covers up to 5,000 dependencies. Set only by GetJob; ignored in requests.
+	// Since 0.3.0.
 	AwaitsReplay bool `protobuf:"varint,54,opt,name=awaits_replay,json=awaitsReplay,proto3" json:"awaits_replay,omitempty"`
-	// The replaced and pruned jobs that a cancel of the name would reach too. In GetJob by name only; ignored in
-	// requests. Since 0.3.0.
+	// The replaced and pruned jobs with this name that a cancel by name would also cancel. Set only by GetJob by name;
+	// ignored in requests. Since 0.3.0.
 	EarlierIds []uint64 `protobuf:"varint,55,rep,packed,name=earlier_ids,json=earlierIds,proto3" json:"earlier_ids,omitempty"`
 	// The newest execution, if it is still kept. Ignored in requests.
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
-	// The latest executions and skips, newest first, as ListJobsRequest.recent_runs asks. Ignored in requests.
+	// The latest executions and skips, newest first. ListJobsRequest.recent_runs sets their number. Ignored in requests.
 	RecentRuns []*Run `protobuf:"bytes,46,rep,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
-	// The side of its scheduled time to which the jitter moves an occurrence. AROUND needs a jitter.
+	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`
 	// Input only: the start and the end of a cron or interval schedule, counted from the request like `delay`.
 	StartDelay    *durationpb.Duration `protobuf:"bytes,51,opt,name=start_delay,json=startDelay,proto3" json:"start_delay,omitempty"`
@@ -1276,7 +1284,8 @@ type Job_Dependencies struct {
 }
 
 type Job_Delay struct {
-	// Input only: once, this long after the request by the cluster's clock. Answers show the time as run_at.
+	// Input only. The job runs once, this long after the request by the cluster's clock. Responses show the time as
+	// run_at.
 	Delay *durationpb.Duration `protobuf:"bytes,50,opt,name=delay,proto3,oneof"`
 }
 
@@ -1292,20 +1301,21 @@ func (*Job_Delay) isJob_Schedule() {}
 
 type Cron struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Five fields, or six with seconds first; names, L, W, #, H, @hourly…@yearly and @every are understood. An H stands
-	// for a number that is derived from the job's name, or its handler where it has none; answers show the number.
-	// `@every 1h30m` stands alone and makes the schedule an interval, which is what answers show.
+	// Five fields, or six with seconds first. Names, L, W, #, H, @hourly…@yearly and @every are supported. An H is
+	// replaced by a number that is hashed from the job's name, or from its handler if it has no name; responses show the
+	// number. `@every 1h30m` must be the only expression, and turns the schedule into an interval; responses show the
+	// interval.
 	Expression string `protobuf:"bytes,1,opt,name=expression,proto3" json:"expression,omitempty"`
 	// An IANA time zone; "UTC" when empty.
 	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
-	// Up to 31 further expressions: the job runs at the ticks of all, once where they coincide.
+	// Up to 31 further expressions. The job runs at the ticks of all its expressions, and once where ticks coincide.
 	MoreExpressions []string `protobuf:"bytes,3,rep,name=more_expressions,json=moreExpressions,proto3" json:"more_expressions,omitempty"`
-	// Up to 32 expressions whose times are left out: with five fields every instant of a minute that one matches, with
-	// six the second.
+	// Up to 32 expressions whose times are excluded. An expression of five fields excludes each matching minute entirely;
+	// an expression of six fields excludes the matching seconds.
 	Exclude []string   `protobuf:"bytes,4,rep,name=exclude,proto3" json:"exclude,omitempty"`
 	Gap     GapPolicy  `protobuf:"varint,5,opt,name=gap,proto3,enum=raftsched.v1.GapPolicy" json:"gap,omitempty"`
 	Fold    FoldPolicy `protobuf:"varint,6,opt,name=fold,proto3,enum=raftsched.v1.FoldPolicy" json:"fold,omitempty"`
-	// Ticks before start and at or after end are left out. Without a tick left the job is COMPLETED.
+	// Ticks before start, and at or after end, are excluded. The job is COMPLETED when no tick remains.
 	Start *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=start,proto3" json:"start,omitempty"`
 	End   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=end,proto3" json:"end,omitempty"`
 	// Up to 8.
@@ -1464,10 +1474,10 @@ type Interval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 s to 10 years. Ticks stay anchored to `start`.
 	Every *durationpb.Duration `protobuf:"bytes,1,opt,name=every,proto3" json:"every,omitempty"`
-	// Ticks lie whole intervals after this time, which defaults to the time of registration. A start in the future is the
-	// first tick. Otherwise the first tick is the next after registration.
+	// Ticks lie at whole multiples of the interval after this time, which defaults to the time of registration. A start
+	// in the future is the first tick. Otherwise the first tick is the next one after registration.
 	Start *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start,proto3" json:"start,omitempty"`
-	// Ticks at or after this time are left out; the job is then COMPLETED.
+	// Ticks at or after this time are excluded; the job is then COMPLETED.
 	End           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1525,17 +1535,19 @@ func (x *Interval) GetEnd() *timestamppb.Timestamp {
 }
 
 // A job whose upstreams all run once also runs once. A job with a recurring upstream (cron, interval, or a job that
-// depends on such a job) recurs: it has an instance for each scheduled_for that an upstream ran for.
+// depends on such a job) recurs too. It has one occurrence, called an instance, for each scheduled_for that an upstream
+// ran for.
 //
-// In an instance, a recurring upstream counts by its execution of that time, and any other upstream by its only run.
-// The instance's execution has the same scheduled_for. An instance is recorded as skipped if the rule excludes it, or
-// if it is dropped because 1,000 newer instances are kept.
+// To decide an instance, the rule uses each recurring upstream's execution for the same scheduled_for, and each other
+// upstream's only run. The instance's execution has the same scheduled_for. An instance is recorded as skipped if its
+// rule cannot be met, or if it is dropped because 1,000 newer instances exist.
 //
 // A cancelled or removed recurring upstream counts as skipped in every instance that it has not finished. The job stays
 // BLOCKED until all its recurring upstreams are gone, and is then UPSTREAM_FAILED.
 type Dependencies struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1–500 existing jobs. An end from before this job was created counts only for upstreams that run once.
+	// 1–500 existing jobs. If an upstream finished a run before this job was created, that run counts only if the
+	// upstream runs once.
 	JobIds []uint64       `protobuf:"varint,1,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
 	Rule   DependencyRule `protobuf:"varint,2,opt,name=rule,proto3,enum=raftsched.v1.DependencyRule" json:"rule,omitempty"`
 	// Input only. Further upstreams, by their names in this job's namespace. Their ids are appended to job_ids.
@@ -1597,7 +1609,7 @@ func (x *Dependencies) GetJobNames() []string {
 
 type RetryPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Attempts in all, the first included: 1–10,000; 3 when 0.
+	// The total number of attempts, including the first: 1–10,000; 3 when 0.
 	MaxAttempts uint32 `protobuf:"varint,1,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// Delay before the second attempt; 1 s when unset.
 	InitialBackoff *durationpb.Duration `protobuf:"bytes,2,opt,name=initial_backoff,json=initialBackoff,proto3" json:"initial_backoff,omitempty"`
@@ -1605,7 +1617,8 @@ type RetryPolicy struct {
 	MaxBackoff *durationpb.Duration `protobuf:"bytes,3,opt,name=max_backoff,json=maxBackoff,proto3" json:"max_backoff,omitempty"`
 	// The factor by which the delay grows, 1–100; 2 when 0. Only EXPONENTIAL accepts a value other than 2.
 	Multiplier float64 `protobuf:"fixed64,4,opt,name=multiplier,proto3" json:"multiplier,omitempty"`
-	// Share of the delay that is varied (by a hash of execution and attempt), 0–1; 0 when 0.
+	// The fraction by which the delay may be shortened, 0–1. The amount is a hash of the execution's id and the attempt's
+	// number.
 	Jitter  float64 `protobuf:"fixed64,5,opt,name=jitter,proto3" json:"jitter,omitempty"`
 	Backoff Backoff `protobuf:"varint,6,opt,name=backoff,proto3,enum=raftsched.v1.Backoff" json:"backoff,omitempty"`
 	// The execution becomes a dead letter if its next attempt would begin more than this after the first. 1 ms to 1 year;
@@ -1710,10 +1723,11 @@ func (x *RetryPolicy) GetNonRetryableErrors() []string {
 // replayed or discarded.
 type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The age since an execution or a skipped range ended: 1 s to 10 years. The cluster's default when unset.
+	// How long an execution or a range of skipped occurrences is kept after it ended: 1 s to 10 years. The cluster's
+	// default when unset.
 	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// The number of newest executions to keep, 1–100,000; up to a quarter more may stay. Skipped ranges are kept as far
-	// back as these executions. The cluster's default when 0.
+	// The number of newest executions to keep, 1–100,000; up to a quarter more may remain. Skipped occurrences are kept
+	// as far back as these executions. The cluster's default when 0.
 	MaxExecutions uint32 `protobuf:"varint,2,opt,name=max_executions,json=maxExecutions,proto3" json:"max_executions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1763,21 +1777,21 @@ func (x *Retention) GetMaxExecutions() uint32 {
 	return 0
 }
 
-// An entry in a job's short history: an execution in brief, or occurrences that were skipped.
+// An entry in a job's recent history: a summary of an execution, or a range of skipped occurrences.
 type Run struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ScheduledFor *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=scheduled_for,json=scheduledFor,proto3" json:"scheduled_for,omitempty"`
 	Outcome      RunOutcome             `protobuf:"varint,2,opt,name=outcome,proto3,enum=raftsched.v1.RunOutcome" json:"outcome,omitempty"`
 	// 0 when SKIPPED.
 	ExecutionId uint64 `protobuf:"varint,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// Attempts begun.
+	// The number of attempts that have begun.
 	Attempt   uint32                 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	EndTime   *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
-	// The main line of the newest error, up to 200 characters.
+	// A one-line summary of the newest error, up to 200 characters.
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
-	// When SKIPPED: a SkipReason in lower case without its prefix, such as "overlap", and the number of occurrences.
-	// `scheduled_for` is the last of them.
+	// Only for SKIPPED: a SkipReason in lower case without its prefix, such as "overlap", and the number of skipped
+	// occurrences. `scheduled_for` is the time of the last skipped occurrence.
 	SkipReason    string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
 	SkipCount     uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1880,9 +1894,10 @@ func (x *Run) GetSkipCount() uint64 {
 type CreateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// An idempotency key of 1–200 characters. The same key with the same job gives the same answer. With another job it
-	// fails with ALREADY_EXISTS. When unset the server makes up a key, so a retry creates a new job.
-	// A repeat may carry the same delays, or the times and defaults that the first answer showed.
+	// An idempotency key of 1–200 characters. Repeating the key with the same job returns the same response. Using it
+	// with a different job fails with ALREADY_EXISTS. When unset, the server generates a key, so a retry creates a new
+	// job. A repeat counts as the same job if it has the same relative times, or the absolute times and defaults that the
+	// first response showed.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2341,12 +2356,13 @@ func (x *CreateError) GetDetails() []*anypb.Any {
 	return nil
 }
 
-// A read without options may be answered from a stale state, but never by a node that has no state yet.
+// The consistency of a read. Without options, a read may return stale data, but it is never served by a node that has
+// no state yet.
 type ReadOptions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sees every change that was confirmed anywhere before this call. Costs one round trip to the quorum.
 	Linearizable bool `protobuf:"varint,1,opt,name=linearizable,proto3" json:"linearizable,omitempty"`
-	// Reads at or after this Raft index: an index from an earlier answer gives read-your-writes on any node.
+	// Reads at or after this Raft index. Pass the index of an earlier response to read your own writes on any node.
 	MinIndex      uint64 `protobuf:"varint,2,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2486,8 +2502,8 @@ func (*GetJobRequest_Id) isGetJobRequest_Key() {}
 
 func (*GetJobRequest_Name) isGetJobRequest_Key() {}
 
-// A name means the newest job or workflow that took it. A change that is repeated with its request_id never reaches a
-// later holder of the name; such a change needs level 2.
+// A name refers to the newest job or workflow that took it. A request that is repeated with its request_id never
+// affects a successor that has taken the name since. A change by name with a request_id needs cluster level 2.
 type JobName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -2543,7 +2559,7 @@ func (x *JobName) GetName() string {
 type GetJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Raft index that this node had applied.
+	// The Raft index that this node had applied.
 	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2601,7 +2617,7 @@ type ListJobsRequest struct {
 	PageToken string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	Order     JobOrder     `protobuf:"varint,10,opt,name=order,proto3,enum=raftsched.v1.JobOrder" json:"order,omitempty"`
-	// The length of Job.recent_runs, up to 20.
+	// The maximum length of Job.recent_runs, up to 20.
 	RecentRuns    uint32 `protobuf:"varint,11,opt,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2679,11 +2695,11 @@ func (x *ListJobsRequest) GetRecentRuns() uint32 {
 	return 0
 }
 
-// How far a list has looked. A search ends its page after some 30 ms, so a page may hold fewer items than asked for,
-// even none, and still have a next_page_token. Set on every page but the last.
+// The progress of a list's scan; set on every page but the last. A scan ends its page after about 30 ms, so a page may
+// have fewer items than requested, or none, and still have a next_page_token.
 type SearchProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// An estimate of the share that all pages so far have covered, from 0 to 1.
+	// An estimate of the fraction that all pages so far have scanned, from 0 to 1.
 	Fraction      float64 `protobuf:"fixed64,1,opt,name=fraction,proto3" json:"fraction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2732,16 +2748,18 @@ type JobFilter struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	State     JobState               `protobuf:"varint,2,opt,name=state,proto3,enum=raftsched.v1.JobState" json:"state,omitempty"`
 	Handler   string                 `protobuf:"bytes,3,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Every pair must be on the job.
+	// The job must have all of these labels.
 	Labels map[string]string `protobuf:"bytes,4,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Queue  string            `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
-	// A part of the name, in upper or lower case.
+	// A substring of the name, ignoring case.
 	NameContains string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	// Job.last_run has any of these outcomes. SKIPPED is not allowed.
 	LastOutcomes []RunOutcome `protobuf:"varint,7,rep,packed,name=last_outcomes,json=lastOutcomes,proto3,enum=raftsched.v1.RunOutcome" json:"last_outcomes,omitempty"`
-	// Only jobs with a cron or an interval, and jobs that follow them. A bulk action needs level 3 for it.
+	// Matches only jobs with a cron or an interval, and their downstream jobs. In a bulk action, it needs cluster level
+	// 3.
 	Recurring bool `protobuf:"varint,20,opt,name=recurring,proto3" json:"recurring,omitempty"`
-	// name_contains also looks at "workflow / step" of workflows' steps. A bulk action needs level 3 for it.
+	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
+	// level 3.
 	SearchSteps   bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3027,11 +3045,11 @@ type UpdateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id and its new values. Fields that the mask does not name are ignored.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Fields of Job by name, such as "payload" or "cron". Since 0.2.0 also parts of cron, interval, retry and retention,
-	// such as "cron.expression"; the other parts then stay. "cron.start" and "cron.end" apply to an interval too.
-	// A named field that `job` leaves unset goes back to its default, except for a schedule.
+	// Fields of Job by name, such as "payload" or "cron". Since 0.2.0, a path may also name a part of cron, interval,
+	// retry or retention, such as "cron.expression"; the other parts then keep their values. "cron.start" and "cron.end"
+	// apply to an interval too. A named field that `job` leaves unset returns to its default, except for a schedule.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// The etag of an earlier answer. The call fails with ABORTED if the job has changed since. No check when unset.
+	// The etag of an earlier response. The call fails with ABORTED if the job has changed since. No check when unset.
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
 	// See PauseJobRequest.request_id.
 	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
@@ -3163,9 +3181,9 @@ type PauseJobRequest struct {
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The reason for the pause, up to 500 characters.
 	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// An id of 1–200 characters, which makes the request happen once for this job. A later copy changes nothing, whatever
-	// has happened since, and is answered with the current job. A different request with a used id fails with
-	// ALREADY_EXISTS. A refused request may be repeated. Ids are kept as long as those of CreateJob.
+	// An idempotency key of 1–200 characters, scoped to the job. A repeated request changes nothing, whatever has
+	// happened since, and returns the current job. A different request with a used id fails with ALREADY_EXISTS. A
+	// refused request may be repeated with the same id. Ids are kept as long as those of CreateJob.
 	RequestId *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Finds the job by its name instead of its id.
 	Name          *JobName `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
@@ -3400,20 +3418,20 @@ func (x *ResumeJobResponse) GetIndex() uint64 {
 type TriggerJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// For this execution only.
+	// Replaces the job's payload, for this execution only.
 	Payload []byte `protobuf:"bytes,2,opt,name=payload,proto3,oneof" json:"payload,omitempty"`
 	// Runs the job even if it has unfinished executions.
 	IgnoreOverlap bool `protobuf:"varint,3,opt,name=ignore_overlap,json=ignoreOverlap,proto3" json:"ignore_overlap,omitempty"`
 	// Fails with FAILED_PRECONDITION, instead of recording a skip, when the overlap policy forbids the run.
 	RefuseOverlap bool `protobuf:"varint,4,opt,name=refuse_overlap,json=refuseOverlap,proto3" json:"refuse_overlap,omitempty"`
-	// The same id starts one execution, however often it is sent.
+	// Requests with the same id start only one execution.
 	RequestId *string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Finds the job by its name instead of its id.
 	Name *JobName `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
-	// The media type of `payload`. Default: the job's, unless `derived_content_type` contradicts it.
+	// The media type of `payload`. The default is the job's type, unless `derived_content_type` contradicts it.
 	ContentType string `protobuf:"bytes,7,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
-	// The type that follows from the form in which the caller gave `payload`: JSON or plain text. A job's type that suits
-	// the payload is more exact, and stays.
+	// The type that the client inferred from the form of `payload`: JSON or plain text. It applies only if the job's type
+	// does not fit the payload, because the job's type is usually more specific.
 	DerivedContentType string `protobuf:"bytes,8,opt,name=derived_content_type,json=derivedContentType,proto3" json:"derived_content_type,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -3760,11 +3778,12 @@ func (x *DeleteJobRequest) GetName() *JobName {
 
 type PreviewScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The job whose schedule is previewed. An H follows from its name or handler. Calendars come from its namespace.
+	// The job whose schedule is previewed. An H in its expression is hashed from its name or handler. Calendars are
+	// looked up in its namespace.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// Only ticks after this time are returned; now when unset.
 	After *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
-	// Up to 1,000; 0: 10.
+	// The number of ticks to return, up to 1,000; 10 when 0.
 	Count         uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3828,9 +3847,9 @@ type PreviewScheduleResponse struct {
 	Index uint64                   `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// The schedule in English words, such as "at 02:30 on Monday to Friday (Europe/Berlin)".
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// The effects of clock changes, calendars and exclusions up to the last tick, in order of time.
+	// Annotations on the effects of clock changes, calendars and exclusions up to the last tick, in order of time.
 	Marks []*ScheduleMark `protobuf:"bytes,4,rep,name=marks,proto3" json:"marks,omitempty"`
-	// True if the search for marks stopped early, because very many ticks are left out.
+	// True if the search for annotations stopped early, because very many ticks are excluded.
 	MarksIncomplete bool `protobuf:"varint,5,opt,name=marks_incomplete,json=marksIncomplete,proto3" json:"marks_incomplete,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3901,19 +3920,20 @@ func (x *PreviewScheduleResponse) GetMarksIncomplete() bool {
 	return false
 }
 
-// A place where a schedule does not do what its cron expression alone suggests.
+// An annotation of a schedule: a clock change, or a place where the ticks differ from what the cron expression alone
+// gives.
 type ScheduleMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  ScheduleMarkKind       `protobuf:"varint,1,opt,name=kind,proto3,enum=raftsched.v1.ScheduleMarkKind" json:"kind,omitempty"`
-	// The time of the clock change, or of the first tick that was moved or left out.
+	// The time of the clock change, or of the first tick that was moved or excluded.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	// The tick that results; unset if there is none.
+	// The time at which the affected tick fires; unset if it does not fire.
 	Tick *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=tick,proto3" json:"tick,omitempty"`
-	// A sentence for people, with times in the schedule's zone.
+	// A human-readable sentence, with times in the schedule's zone.
 	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	// The name of the calendar, or the exclude expression.
 	Cause string `protobuf:"bytes,5,opt,name=cause,proto3" json:"cause,omitempty"`
-	// The number of ticks that the mark stands for.
+	// The number of ticks that the annotation covers.
 	Count         uint32 `protobuf:"varint,6,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -40,36 +40,36 @@ const (
 //
 // A job says what to run and when. Every node accepts every call.
 //
-// Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+// Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
 // google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-// DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+// DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
 type JobServiceClient interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(ctx context.Context, in *CreateJobRequest, opts ...grpc.CallOption) (*CreateJobResponse, error)
 	// Registers up to 10,000 jobs, all or none.
 	BatchCreateJobs(ctx context.Context, in *BatchCreateJobsRequest, opts ...grpc.CallOption) (*BatchCreateJobsResponse, error)
-	// Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-	// fails and is repeated as if it had come alone.
+	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+	// and is deduplicated as if it had been sent alone.
 	BulkCreateJobs(ctx context.Context, in *BulkCreateJobsRequest, opts ...grpc.CallOption) (*BulkCreateJobsResponse, error)
 	// Returns a job, by id or by name.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
 	// Lists the jobs that match a filter. A page may be short; see SearchProgress.
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
-	// Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless.
+	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(ctx context.Context, in *CancelJobRequest, opts ...grpc.CallOption) (*CancelJobResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(ctx context.Context, in *UpdateJobRequest, opts ...grpc.CallOption) (*UpdateJobResponse, error)
-	// Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-	// old note.
+	// Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+	// the old note.
 	PauseJob(ctx context.Context, in *PauseJobRequest, opts ...grpc.CallOption) (*PauseJobResponse, error)
 	// Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
 	// Fails with FAILED_PRECONDITION for a job that will not run again.
 	ResumeJob(ctx context.Context, in *ResumeJobRequest, opts ...grpc.CallOption) (*ResumeJobResponse, error)
-	// Runs a job now, beside its schedule, under its overlap policy.
+	// Runs a job now, outside its schedule. The job's overlap policy applies.
 	TriggerJob(ctx context.Context, in *TriggerJobRequest, opts ...grpc.CallOption) (*TriggerJobResponse, error)
 	// Moves a one-off that has not fired to another time.
 	RescheduleJob(ctx context.Context, in *RescheduleJobRequest, opts ...grpc.CallOption) (*RescheduleJobResponse, error)
-	// Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running.
+	// Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
 	DeleteJob(ctx context.Context, in *DeleteJobRequest, opts ...grpc.CallOption) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(ctx context.Context, in *PreviewScheduleRequest, opts ...grpc.CallOption) (*PreviewScheduleResponse, error)
@@ -219,36 +219,36 @@ func (c *jobServiceClient) PreviewSchedule(ctx context.Context, in *PreviewSched
 //
 // A job says what to run and when. Every node accepts every call.
 //
-// Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+// Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
 // google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-// DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+// DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
 type JobServiceServer interface {
 	// Registers one job. Durable on a quorum's disks when this returns.
 	CreateJob(context.Context, *CreateJobRequest) (*CreateJobResponse, error)
 	// Registers up to 10,000 jobs, all or none.
 	BatchCreateJobs(context.Context, *BatchCreateJobsRequest) (*BatchCreateJobsResponse, error)
-	// Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-	// fails and is repeated as if it had come alone.
+	// Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+	// and is deduplicated as if it had been sent alone.
 	BulkCreateJobs(context.Context, *BulkCreateJobsRequest) (*BulkCreateJobsResponse, error)
 	// Returns a job, by id or by name.
 	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)
 	// Lists the jobs that match a filter. A page may be short; see SearchProgress.
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
-	// Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless.
+	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(context.Context, *UpdateJobRequest) (*UpdateJobResponse, error)
-	// Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-	// old note.
+	// Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+	// the old note.
 	PauseJob(context.Context, *PauseJobRequest) (*PauseJobResponse, error)
 	// Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
 	// Fails with FAILED_PRECONDITION for a job that will not run again.
 	ResumeJob(context.Context, *ResumeJobRequest) (*ResumeJobResponse, error)
-	// Runs a job now, beside its schedule, under its overlap policy.
+	// Runs a job now, outside its schedule. The job's overlap policy applies.
 	TriggerJob(context.Context, *TriggerJobRequest) (*TriggerJobResponse, error)
 	// Moves a one-off that has not fired to another time.
 	RescheduleJob(context.Context, *RescheduleJobRequest) (*RescheduleJobResponse, error)
-	// Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running.
+	// Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
 	DeleteJob(context.Context, *DeleteJobRequest) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error)

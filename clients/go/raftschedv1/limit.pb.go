@@ -76,18 +76,20 @@ func (LimitScope) EnumDescriptor() ([]byte, []int) {
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
-	// The name of the queue, tenant or handler. Handlers and tenants are the same in all namespaces.
+	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// Executions leased or running at once, up to 1,000,000; 0: any number.
+	// The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.
 	Concurrency uint32 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
-	// Executions leased a second, on average: 0.001–1,000,000, in steps of 0.001; 0: any number. In k seconds never more
-	// than burst + k × rate_per_s are leased.
+	// The average number of executions leased per second: 0.001–1,000,000, in steps of 0.001; unlimited when 0. In any k
+	// seconds, at most burst + k × rate_per_s are leased.
 	RatePerS float64 `protobuf:"fixed64,4,opt,name=rate_per_s,json=ratePerS,proto3" json:"rate_per_s,omitempty"`
-	// Executions that may be leased at once after a quiet time, up to 1,000,000. 0 means the rate, but at least 1.
+	// The number of executions that may be leased at once after an idle period, up to 1,000,000. 0 means rate_per_s, but
+	// at least 1.
 	Burst uint32 `protobuf:"varint,5,opt,name=burst,proto3" json:"burst,omitempty"`
-	// The number of executions in a tenant's turn, 1–100; 1 when 0. Only for the scope TENANT.
+	// The tenant's round-robin weight: the number of its executions that are leased before the next tenant is served.
+	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Output only.
+	// Output only. The number of current leases that count against the limit.
 	Leased        uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -175,8 +177,8 @@ func (x *Limit) GetLeased() uint64 {
 type PutLimitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Limit *Limit                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one limit. A copy is answered with the current
-	// limit, or with an empty limit if it has been deleted.
+	// Works like PauseJobRequest.request_id, scoped to the limit. A repeated request returns the current limit, or an
+	// empty limit if it has been deleted.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

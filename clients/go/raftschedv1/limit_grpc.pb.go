@@ -30,10 +30,10 @@ const (
 //
 // A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
 // cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-// Executions that must wait hold up no others.
+// Throttled executions do not block other executions.
 type LimitServiceClient interface {
-	// Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-	// and a rate's allowance is not refilled.
+	// Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+	// leases stay, and a rate limit's token bucket is not refilled.
 	PutLimit(ctx context.Context, in *PutLimitRequest, opts ...grpc.CallOption) (*PutLimitResponse, error)
 	// Lists limits by scope and name, each with its current number of leases.
 	ListLimits(ctx context.Context, in *ListLimitsRequest, opts ...grpc.CallOption) (*ListLimitsResponse, error)
@@ -85,10 +85,10 @@ func (c *limitServiceClient) DeleteLimit(ctx context.Context, in *DeleteLimitReq
 //
 // A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
 // cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-// Executions that must wait hold up no others.
+// Throttled executions do not block other executions.
 type LimitServiceServer interface {
-	// Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-	// and a rate's allowance is not refilled.
+	// Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+	// leases stay, and a rate limit's token bucket is not refilled.
 	PutLimit(context.Context, *PutLimitRequest) (*PutLimitResponse, error)
 	// Lists limits by scope and name, each with its current number of leases.
 	ListLimits(context.Context, *ListLimitsRequest) (*ListLimitsResponse, error)

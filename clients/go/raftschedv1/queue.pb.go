@@ -26,8 +26,8 @@ const (
 type QueueStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Executions that wait for a worker, and due jobs that have not fired yet; thousands of these are estimated. Jobs
-	// that wait for their time, and retries in their backoff, do not count.
+	// Executions that wait for a worker, plus due jobs that have not fired yet. If thousands of jobs are due, their
+	// number is an estimate. Jobs that are not due yet, and retries in their backoff, do not count.
 	Ready uint64 `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Executions that are leased or running.
 	Running uint64 `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
@@ -121,7 +121,8 @@ func (x *QueueStatus) GetPause() *QueuePause {
 	return nil
 }
 
-// Executions a second in the whole cluster, over about the last minute. A node counts from its own start.
+// Executions per second in the whole cluster, over about the last minute. A node that started more recently measures
+// from its start.
 type QueueRates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Executions that became ready, retries included.
@@ -550,8 +551,8 @@ func (x *GetQueueHistoryRequest) GetRead() *ReadOptions {
 
 type GetQueueHistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Oldest first and without gaps; the last step is still under way. Steps from before the cluster's oldest record are
-	// left out.
+	// Time steps of step_length, oldest first and without gaps. The last step is still in progress. Steps from before the
+	// cluster's oldest record are omitted.
 	Steps         []*QueueHistoryStep  `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	StepLength    *durationpb.Duration `protobuf:"bytes,2,opt,name=step_length,json=stepLength,proto3" json:"step_length,omitempty"`
 	Index         uint64               `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
@@ -610,7 +611,8 @@ func (x *GetQueueHistoryResponse) GetIndex() uint64 {
 	return 0
 }
 
-// The counts are exact. Waits and durations arrive some seconds later, and are unset if none was measured.
+// The statistics of one time step. The counts are exact. Waits and durations are recorded some seconds later, and are
+// unset if none was measured.
 type QueueHistoryStep struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
@@ -764,7 +766,8 @@ type GetQueueOutlookResponse struct {
 	Retrying uint64 `protobuf:"varint,1,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	// Jobs whose next run lies ahead. Paused jobs, and jobs that wait for upstreams, do not count.
 	Scheduled uint64 `protobuf:"varint,2,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	// The count stopped early, so the true number may be larger. That takes some ten thousand in all queues together.
+	// True if the count stopped early, so that the true number may be larger. This happens only when all queues together
+	// have roughly ten thousand or more such entries.
 	RetryingIsPartial  bool   `protobuf:"varint,3,opt,name=retrying_is_partial,json=retryingIsPartial,proto3" json:"retrying_is_partial,omitempty"`
 	ScheduledIsPartial bool   `protobuf:"varint,4,opt,name=scheduled_is_partial,json=scheduledIsPartial,proto3" json:"scheduled_is_partial,omitempty"`
 	Index              uint64 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
@@ -842,7 +845,7 @@ type PauseQueueRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The reason for the pause, up to 500 characters.
 	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
-	// Works like PauseJobRequest.request_id, among the requests about one queue.
+	// Works like PauseJobRequest.request_id, scoped to the queue.
 	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -32,19 +32,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-// while a job, an execution, a limit, a pause or a worker names it.
+// A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+// a job, an execution, a limit, a pause or a worker refers to it.
 type QueueServiceClient interface {
 	// Lists queues in order of name. A page may be short or empty and still have a next_page_token.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
-	// Fails with NOT_FOUND if nothing names the queue.
+	// Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue.
 	GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*GetQueueResponse, error)
-	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0.
+	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+	// 0.3.0.
 	GetQueueHistory(ctx context.Context, in *GetQueueHistoryRequest, opts ...grpc.CallOption) (*GetQueueHistoryResponse, error)
-	// Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0.
+	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
 	GetQueueOutlook(ctx context.Context, in *GetQueueOutlookRequest, opts ...grpc.CallOption) (*GetQueueOutlookResponse, error)
-	// Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-	// the old note. Fails with NOT_FOUND if nothing names the queue.
+	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
 	PauseQueue(ctx context.Context, in *PauseQueueRequest, opts ...grpc.CallOption) (*PauseQueueResponse, error)
 	// Lets workers lease from a queue again. A queue that is not paused stays as it is.
 	ResumeQueue(ctx context.Context, in *ResumeQueueRequest, opts ...grpc.CallOption) (*ResumeQueueResponse, error)
@@ -134,19 +135,20 @@ func (c *queueServiceClient) ListWorkers(ctx context.Context, in *ListWorkersReq
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
 //
-// A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-// while a job, an execution, a limit, a pause or a worker names it.
+// A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+// a job, an execution, a limit, a pause or a worker refers to it.
 type QueueServiceServer interface {
 	// Lists queues in order of name. A page may be short or empty and still have a next_page_token.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
-	// Fails with NOT_FOUND if nothing names the queue.
+	// Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue.
 	GetQueue(context.Context, *GetQueueRequest) (*GetQueueResponse, error)
-	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0.
+	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+	// 0.3.0.
 	GetQueueHistory(context.Context, *GetQueueHistoryRequest) (*GetQueueHistoryResponse, error)
-	// Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0.
+	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
 	GetQueueOutlook(context.Context, *GetQueueOutlookRequest) (*GetQueueOutlookResponse, error)
-	// Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-	// the old note. Fails with NOT_FOUND if nothing names the queue.
+	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
 	PauseQueue(context.Context, *PauseQueueRequest) (*PauseQueueResponse, error)
 	// Lets workers lease from a queue again. A queue that is not paused stays as it is.
 	ResumeQueue(context.Context, *ResumeQueueRequest) (*ResumeQueueResponse, error)

@@ -88,13 +88,14 @@ type CancelReason int32
 
 const (
 	CancelReason_CANCEL_REASON_UNSPECIFIED CancelReason = 0
-	// A caller wants the job cancelled. A handler that is stopped still holds the execution: report how it ended.
+	// A caller has requested the cancellation. The lease stays valid after the handler has stopped, so report the
+	// attempt's outcome.
 	CancelReason_CANCEL_REASON_REQUESTED CancelReason = 1
 	// The attempt is recorded as failed. Stop the handler and report nothing.
 	CancelReason_CANCEL_REASON_RUN_TIMEOUT CancelReason = 2
-	// Another worker may have the execution. Stop the handler and report nothing.
+	// The execution may have been leased to another worker. Stop the handler and report nothing.
 	CancelReason_CANCEL_REASON_LEASE_LOST CancelReason = 3
-	// The job's next occurrence replaces it. Stop the handler and report nothing.
+	// The job's next occurrence replaces this execution. Stop the handler and report nothing.
 	CancelReason_CANCEL_REASON_REPLACED CancelReason = 4
 )
 
@@ -294,7 +295,7 @@ type isWorkerMessage_Message interface {
 }
 
 type WorkerMessage_Hello struct {
-	// First on every stream, and only then.
+	// Must be the first message on every stream, and must not be sent again.
 	Hello *Hello `protobuf:"bytes,1,opt,name=hello,proto3,oneof"`
 }
 
@@ -323,12 +324,12 @@ type WorkerMessage_CancelAnswer struct {
 }
 
 type WorkerMessage_Release struct {
-	// Gives leases back unrun, when the worker drains or has more than it can hold.
+	// Releases leases whose handlers have not begun, when the worker drains or has more leases than it can run.
 	Release *Release `protobuf:"bytes,8,opt,name=release,proto3,oneof"`
 }
 
 type WorkerMessage_Goodbye struct {
-	// Ends the session. Executions that it still holds are leased to others at once.
+	// Ends the session. Its remaining executions can be leased by other workers at once.
 	Goodbye *Goodbye `protobuf:"bytes,9,opt,name=goodbye,proto3,oneof"`
 }
 
@@ -497,13 +498,14 @@ type ServerMessage_CancelExecution struct {
 }
 
 type ServerMessage_Drain struct {
-	// The node is going away: send what is queued, then close your side of the stream. The node answers and ends the
-	// stream; an open stream delays its stop. Report later results through other nodes, and connect again after a pause.
+	// The node is shutting down. Send your queued messages, then close your side of the stream. The node responds to
+	// those messages and ends the stream; an open stream delays its shutdown. Report later results through other nodes,
+	// and reconnect after a pause.
 	Drain *Drain `protobuf:"bytes,6,opt,name=drain,proto3,oneof"`
 }
 
 type ServerMessage_SessionLost struct {
-	// The session is unknown or has expired: every lease of it is lost. Followed by the end of the stream.
+	// The session is unknown or has expired, and all its leases are lost. The node then ends the stream.
 	SessionLost *SessionLost `protobuf:"bytes,7,opt,name=session_lost,json=sessionLost,proto3,oneof"`
 }
 
@@ -523,19 +525,21 @@ func (*ServerMessage_SessionLost) isServerMessage_Message() {}
 
 type Hello struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shown to operators; 1–200 characters.
+	// The worker's name, which is shown to operators; 1–200 characters.
 	Worker string `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	// 0 opens a session; otherwise joins the one that another stream of this worker opened.
+	// 0 opens a new session. Any other value joins the session that another stream of this worker opened.
 	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	// 1–64 queues.
 	Queues []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
-	// With a session: the cluster that opened it, as in Welcome. A node of another cluster refuses the stream.
+	// When joining a session: the cluster_id from the Welcome that opened it. A node of another cluster refuses the
+	// stream.
 	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// The worker's handlers, up to 10,000: its session is leased only executions for these. A later stream of the
-	// session may add some. Empty: any handler. A cluster at level 1 leases any handler's executions; answer those that
-	// the worker cannot run with Failure.snooze.
+	// The worker's handlers, up to 10,000. The session is leased only executions for these handlers; an empty list means
+	// any handler. A later stream of the session may add handlers. A cluster at level 1 ignores the list, so report the
+	// executions that the worker cannot run with Failure.snooze.
 	Handlers []string `protobuf:"bytes,5,rep,name=handlers,proto3" json:"handlers,omitempty"`
-	// The worker obeys LeaseBatch.wants_receipt. The node then fits the size of batches to the speed of the line.
+	// True if the worker honours LeaseBatch.wants_receipt. The node then adapts the size of batches to the connection's
+	// bandwidth.
 	SendsReceipts bool `protobuf:"varint,6,opt,name=sends_receipts,json=sendsReceipts,proto3" json:"sends_receipts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -616,11 +620,12 @@ func (x *Hello) GetSendsReceipts() bool {
 type Welcome struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	// The node's number.
+	// The node's id.
 	Node uint32 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	// A session that is not renewed for so long has expired.
+	// A session expires if it is not renewed within this time.
 	SessionTtlMs uint32 `protobuf:"varint,3,opt,name=session_ttl_ms,json=sessionTtlMs,proto3" json:"session_ttl_ms,omitempty"`
-	// How often to send Heartbeat. One stream is enough; take turns, so that a node that hangs does not cost the session.
+	// How often to send a Heartbeat. Each heartbeat needs only one stream. Use the streams round-robin, so that one hung
+	// node cannot make the session expire.
 	HeartbeatIntervalMs uint32 `protobuf:"varint,4,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs,proto3" json:"heartbeat_interval_ms,omitempty"`
 	// Handlers that run longer than this are reported with Started.
 	StartedAfterMs uint32 `protobuf:"varint,5,opt,name=started_after_ms,json=startedAfterMs,proto3" json:"started_after_ms,omitempty"`
@@ -701,12 +706,12 @@ func (x *Welcome) GetClusterId() string {
 	return ""
 }
 
-// How many executions this stream may have been sent since it began: a running total, so that a repeated
-// message grants nothing twice.
+// The total number of executions that the node may send on this stream, counted from the stream's start. The value is
+// cumulative, so a repeated message grants nothing twice.
 type Credit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Total uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
-	// Takes unused credit back: the stream's total falls to this one. A batch that is on its way may still exceed it.
+	// Withdraws unused credit: the stream's total is lowered to `total`. A batch that is in flight may still exceed it.
 	// Nodes of 0.1.0 keep the higher total.
 	Withdraw      bool `protobuf:"varint,2,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -760,23 +765,26 @@ func (x *Credit) GetWithdraw() bool {
 // Executions leased in one step, in columns: item i of each column belongs to execution_ids[i].
 type LeaseBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Fencing token of all of them: larger than that of any earlier lease. A token comes in one batch only.
+	// The fencing token of all these executions, which is larger than that of any earlier lease. Each token is used by
+	// one batch only.
 	Token          uint64   `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
 	ExecutionIds   []uint64 `protobuf:"fixed64,2,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	JobIds         []uint64 `protobuf:"fixed64,3,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
 	ScheduledForMs []int64  `protobuf:"varint,4,rep,packed,name=scheduled_for_ms,json=scheduledForMs,proto3" json:"scheduled_for_ms,omitempty"`
-	// Empty: all 1.
+	// The attempt numbers. Empty if all are 1.
 	Attempts []uint32   `protobuf:"varint,5,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`
 	Kinds    []*JobKind `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
-	// Index into kinds; empty: all 0.
+	// Indexes into `kinds`. Empty if all are 0.
 	KindIndexes []uint32 `protobuf:"varint,7,rep,packed,name=kind_indexes,json=kindIndexes,proto3" json:"kind_indexes,omitempty"`
-	// Empty: no execution has a payload.
+	// Empty if no execution has a payload.
 	Payloads [][]byte `protobuf:"bytes,8,rep,name=payloads,proto3" json:"payloads,omitempty"`
-	// Executions upstream of each, for those that have some; see ExecutionService.GetResult.
+	// The upstream executions, with one entry for each execution that has upstreams. ExecutionService.GetResult returns
+	// their results.
 	Upstreams []*Upstreams `protobuf:"bytes,9,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
-	// Answer with a Receipt at once, on this stream. Set only after Hello.sends_receipts.
+	// Asks the worker to send a Receipt at once, on this stream. Set only if the worker has set Hello.sends_receipts.
 	WantsReceipt bool `protobuf:"varint,10,opt,name=wants_receipt,json=wantsReceipt,proto3" json:"wants_receipt,omitempty"`
-	// For executions whose job was created, or that were triggered, by a call with a `traceparent` header.
+	// The trace contexts of the executions that were triggered, or whose job was created, by a call with a `traceparent`
+	// header.
 	Traces []*TraceContext `protobuf:"bytes,11,rep,name=traces,proto3" json:"traces,omitempty"`
 	// The last progress of earlier attempts, by execution id, for the executions that have any. Since 0.3.0.
 	Progress      map[uint64]*ProgressReport `protobuf:"bytes,12,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -904,7 +912,8 @@ type TraceContext struct {
 	ExecutionIds []uint64               `protobuf:"fixed64,1,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	Traceparent  string                 `protobuf:"bytes,2,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
 	Tracestate   string                 `protobuf:"bytes,3,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
-	// The job recurs: start a new trace and link it to the call. Otherwise make the attempt a child of the call.
+	// True for a recurring job: start a new trace and link it to the call. If false, make the attempt a child span of the
+	// call.
 	IsLink        bool `protobuf:"varint,4,opt,name=is_link,json=isLink,proto3" json:"is_link,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -968,7 +977,7 @@ func (x *TraceContext) GetIsLink() bool {
 	return false
 }
 
-// A LeaseBatch has arrived.
+// Confirms that the LeaseBatch with this token has arrived.
 type Receipt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -1291,7 +1300,8 @@ func (x *LeasedExecutions) GetExecutionIds() []uint64 {
 	return nil
 }
 
-// Reports handlers that have run for started_after_ms. It has no answer: send it again if its stream ends.
+// Reports handlers that have run for started_after_ms. The node sends no confirmation, so send the message again if its
+// stream ends.
 type Started struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Leases []*LeasedExecutions    `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
@@ -1345,14 +1355,16 @@ func (x *Started) GetStartedMs() int64 {
 	return 0
 }
 
-// Renews the session. Leases that are not listed and were granted more than the grant timeout ago did not
-// arrive: they are given to others.
+// Renews the session, and lists the fencing tokens of the worker's leases. If a lease is not listed although it was
+// granted more than the node's grant timeout ago, the node assumes that it never arrived. Its executions are then
+// leased again.
 type Heartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ascending over all streams of the session.
 	Sequence   uint64   `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	HeldTokens []uint64 `protobuf:"fixed64,2,rep,packed,name=held_tokens,json=heldTokens,proto3" json:"held_tokens,omitempty"`
-	// The worker is finishing its running handlers and will then say Goodbye. It is only shown to operators.
+	// True if the worker is finishing its running handlers and will then send Goodbye. The flag is only shown to
+	// operators.
 	Draining      bool `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1409,7 +1421,8 @@ func (x *Heartbeat) GetDraining() bool {
 	return false
 }
 
-// The renewal is on a quorum: the session lasts session_ttl_ms from when the worker sent that heartbeat.
+// A quorum has stored the renewal. The session now lasts session_ttl_ms from when the worker sent the heartbeat with
+// this sequence.
 type Renewed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -1456,10 +1469,12 @@ func (x *Renewed) GetSequence() uint64 {
 
 type Ack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Answered by a Confirm with this sequence; ascending on a stream. Ack and Fail share one sequence.
+	// The node responds with a Confirm that has this sequence. It must ascend on a stream; Ack and Fail share one
+	// counter.
 	Sequence uint64       `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Leases   []*Completed `protobuf:"bytes,2,rep,name=leases,proto3" json:"leases,omitempty"`
-	// Stored before the executions end. An Ack without leases carries the notes of handlers that run, or were stopped.
+	// Output and progress, which are stored before the executions finish. An Ack without leases carries the notes of
+	// handlers that are still running, or were stopped.
 	Notes         []*Note `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1523,8 +1538,8 @@ type Completed struct {
 	// Times by the worker's clock. Both columns need one value for each execution.
 	StartedMs []int64 `protobuf:"varint,3,rep,packed,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	EndedMs   []int64 `protobuf:"varint,4,rep,packed,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	// Empty: no handler returned a result. Otherwise one for each execution. A result above 64 KiB fails its execution
-	// for good, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.
+	// Empty if no handler returned a result; otherwise one for each execution. A result above 64 KiB fails its execution
+	// permanently, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.
 	Results       [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1600,7 +1615,7 @@ type Fail struct {
 	// See Ack.sequence.
 	Sequence uint64     `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Failures []*Failure `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
-	// Stored before the attempts end.
+	// Output and progress, which are stored before the attempts end.
 	Notes []*Note `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
 	// Asks for Confirm.dead_letters. Since 0.3.0.
 	WantsDeadLetters bool `protobuf:"varint,4,opt,name=wants_dead_letters,json=wantsDeadLetters,proto3" json:"wants_dead_letters,omitempty"`
@@ -1672,16 +1687,18 @@ type Failure struct {
 	ExecutionId uint64                 `protobuf:"fixed64,2,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	StartedMs   int64                  `protobuf:"varint,3,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	EndedMs     int64                  `protobuf:"varint,4,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	// Cut to 4 KiB.
+	// Truncated to 4 KiB.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// Do not retry: straight to the dead letters.
+	// Makes the execution a dead letter at once, without a retry.
 	Permanent bool `protobuf:"varint,6,opt,name=permanent,proto3" json:"permanent,omitempty"`
 	// The error's class, up to 200 characters; see RetryPolicy.non_retryable_errors. "raftsched.RunTimeout" when the
 	// worker ended the handler because its run timeout was over.
 	ErrorClass string `protobuf:"bytes,7,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
-	// Not 0: the next attempt is due so long after this failure was recorded, whatever the policy says. Up to 30 days.
+	// If not 0, the next attempt is due this long after the failure was recorded, overriding the retry policy's backoff.
+	// Up to 30 days.
 	RetryAfterMs int64 `protobuf:"varint,8,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
-	// Not a failure: it runs again after retry_after_ms (at least 1) and uses no attempt. Not with `permanent`.
+	// Snoozes the execution instead of failing it: it runs again after retry_after_ms (at least 1) and uses no attempt.
+	// Cannot be combined with `permanent`.
 	Snooze bool `protobuf:"varint,9,opt,name=snooze,proto3" json:"snooze,omitempty"`
 	// The classes that error_class derives from, nearest first: up to 15, of up to 200 characters.
 	ErrorBases    []string `protobuf:"bytes,10,rep,name=error_bases,json=errorBases,proto3" json:"error_bases,omitempty"`
@@ -1794,10 +1811,11 @@ type Note struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Token       uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
 	ExecutionId uint64                 `protobuf:"fixed64,2,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// The end of what the handler logged and printed; a longer text is cut to its last 8 KiB. It is accepted after the
-	// lease has ended too, and replaces the attempt's earlier output unless it is empty.
+	// The end of what the handler logged and printed; a longer text is truncated to its last 8 KiB. It is also accepted
+	// after the lease has ended. Unless it is empty, it replaces the attempt's earlier output.
 	Output string `protobuf:"bytes,3,opt,name=output,proto3" json:"output,omitempty"`
-	// Accepted only while the lease is valid. Send at most one a second for an execution, and the last with its outcome.
+	// Accepted only while the lease is valid. Send at most one report per second for an execution, and send the final
+	// report together with the outcome.
 	Progress      *ProgressReport `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1863,13 +1881,14 @@ func (x *Note) GetProgress() *ProgressReport {
 
 type ProgressReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// JSON of up to 4 KiB: a count, a cursor, or anything else that tells how far the handler has come.
+	// JSON of up to 4 KiB: a count, a cursor, or any other value that describes the handler's progress.
 	Value []byte `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
 	// The number that `value` counts up to; 0 if it is unknown.
 	Total float64 `protobuf:"fixed64,2,opt,name=total,proto3" json:"total,omitempty"`
-	// For people; cut to 500 characters.
+	// Human-readable text; truncated to 500 characters.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// Counts a lease's reports from 1, so that a late or repeated report changes nothing. 0 always replaces.
+	// Numbers a lease's reports from 1, so that a late or repeated report changes nothing. A report with 0 always
+	// replaces the stored one.
 	Sequence      uint64 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1933,17 +1952,18 @@ func (x *ProgressReport) GetSequence() uint64 {
 	return 0
 }
 
-// A quorum has stored the Ack or Fail with this sequence. The node answers within 5 s; after 6 s without an answer,
-// send the message again through another node.
+// A quorum has stored the Ack or Fail with this sequence, unless `retry` is set. The node responds within 5 s. After 6
+// s without a response, send the message again through another node.
 type Confirm struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// Executions of that message that were not accepted, because another lease or a cancel came first.
+	// The executions whose reports were rejected, because they had already been leased again or cancelled.
 	StaleExecutionIds []uint64 `protobuf:"fixed64,2,rep,packed,name=stale_execution_ids,json=staleExecutionIds,proto3" json:"stale_execution_ids,omitempty"`
-	// The node could not get an answer in time: send it again, here or through another node.
+	// True if the node could not confirm the commit in time. Send the Ack or Fail again, to this node or another.
 	Retry bool `protobuf:"varint,3,opt,name=retry,proto3" json:"retry,omitempty"`
-	// After Fail.wants_dead_letters: the executions that are dead letters now, and whose last lease the Fail has named.
-	// An earlier copy of the message or a run timeout may have ended the attempt. Since 0.3.0.
+	// Only if Fail.wants_dead_letters was set: the executions in the Fail that are now dead letters, provided that the
+	// Fail named their last lease. They are listed even if an earlier copy of the message or a run timeout ended the
+	// attempt. Since 0.3.0.
 	DeadLetters   []*LeasedExecutions `protobuf:"bytes,4,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2011,8 +2031,9 @@ type CancelExecution struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"fixed64,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Not zero: send a CancelAnswer on this stream. Drop the execution if its handler has not begun. A handler that has
-	// begun goes on: the order to stop is a message without a question. Both kinds may come more than once.
+	// If not 0, the node asks whether the handler has begun: send a CancelAnswer with this number on this stream. Drop
+	// the execution if its handler has not begun, and let it continue if it has. If 0, the message orders the worker to
+	// stop the handler. Both kinds of message may arrive more than once.
 	Question      uint64       `protobuf:"varint,3,opt,name=question,proto3" json:"question,omitempty"`
 	Reason        CancelReason `protobuf:"varint,4,opt,name=reason,proto3,enum=raftsched.v1.CancelReason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2080,8 +2101,8 @@ func (x *CancelExecution) GetReason() CancelReason {
 type CancelAnswer struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Question uint64                 `protobuf:"varint,1,opt,name=question,proto3" json:"question,omitempty"`
-	// False: the execution was dropped and will not begin under this token, even if its batch arrives later. If the
-	// cancel fails after all, the node takes the execution back after 5 s. Nodes of 0.1.0 wait for a Release instead.
+	// If false, the worker has dropped the execution and will not begin it under this token, even if its batch arrives
+	// later. If the cancel then fails, the node releases the lease after 5 s. Nodes of 0.1.0 wait for a Release instead.
 	Begun         bool `protobuf:"varint,2,opt,name=begun,proto3" json:"begun,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,9 +26,9 @@ type WorkflowState int32
 
 const (
 	WorkflowState_WORKFLOW_STATE_UNSPECIFIED WorkflowState = 0
-	// A root waits for its time.
+	// A root step waits for its scheduled time.
 	WorkflowState_WORKFLOW_STATE_SCHEDULED WorkflowState = 1
-	// No further run will begin, and the last run is under way.
+	// No further run will begin, and the last run is in progress.
 	WorkflowState_WORKFLOW_STATE_ACTIVE WorkflowState = 2
 	WorkflowState_WORKFLOW_STATE_PAUSED WorkflowState = 3
 	// No further run will begin, and the last run has ended.
@@ -84,13 +84,13 @@ func (WorkflowState) EnumDescriptor() ([]byte, []int) {
 }
 
 // The state of a run, or of a step in it. A finished run is SUCCEEDED only if every step is known to have succeeded.
-// Otherwise it is the first of FAILED, CANCELLED, SKIPPED and NO_RECORD that a step is; UPSTREAM_FAILED counts as
-// SKIPPED.
+// Otherwise its state is the first of FAILED, CANCELLED, SKIPPED and NO_RECORD that any step has; UPSTREAM_FAILED
+// counts as SKIPPED.
 type RunState int32
 
 const (
 	RunState_RUN_STATE_UNSPECIFIED RunState = 0
-	// The step waits for its time, its upstreams or its turn in the overlap queue.
+	// The step waits for its scheduled time, for its upstreams, or in the overlap queue.
 	RunState_RUN_STATE_WAITING RunState = 1
 	// The execution waits for a worker.
 	RunState_RUN_STATE_PENDING RunState = 2
@@ -245,7 +245,7 @@ func (x *WorkflowNode) GetRule() DependencyRule {
 
 type CreateWorkflowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1–10,000, with up to 50,000 dependencies together.
+	// 1–10,000 steps, with up to 50,000 dependencies in total.
 	Nodes         []*WorkflowNode `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	RequestId     *string         `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -517,13 +517,13 @@ type Workflow struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Id        uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Empty for a workflow of CreateWorkflow. A replaced workflow still shows its name.
+	// Empty for a workflow that was created by CreateWorkflow. A replaced workflow still shows its name.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The application that owns the workflow, if any.
 	Application string        `protobuf:"bytes,4,opt,name=application,proto3" json:"application,omitempty"`
 	State       WorkflowState `protobuf:"varint,5,opt,name=state,proto3,enum=raftsched.v1.WorkflowState" json:"state,omitempty"`
 	NodeCount   uint32        `protobuf:"varint,6,opt,name=node_count,json=nodeCount,proto3" json:"node_count,omitempty"`
-	// The name of the first step, by which people can tell workflows without names apart.
+	// The name of the first step, which helps to distinguish unnamed workflows.
 	FirstNode string `protobuf:"bytes,7,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"`
 	// The roots' schedule; unset for a one-off workflow.
 	//
@@ -702,15 +702,14 @@ func (*Workflow_Interval) isWorkflow_Schedule() {}
 type WorkflowRun struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	ScheduledFor *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=scheduled_for,json=scheduledFor,proto3" json:"scheduled_for,omitempty"`
-	// RUNNING while the run has begun and a step is unfinished. Afterwards FAILED or CANCELLED if a step is, in that
-	// order. Otherwise SUCCEEDED if a step is, or else SKIPPED.
+	// RUNNING while the run has begun and a step is unfinished. See RunState for the state of a finished run.
 	State RunState `protobuf:"varint,2,opt,name=state,proto3,enum=raftsched.v1.RunState" json:"state,omitempty"`
 	// The number of steps in each state that occurs.
 	Counts []*RunStateCount `protobuf:"bytes,3,rep,name=counts,proto3" json:"counts,omitempty"`
 	// The names of the first 10 FAILED steps.
 	FailedNodes []string               `protobuf:"bytes,4,rep,name=failed_nodes,json=failedNodes,proto3" json:"failed_nodes,omitempty"`
 	StartTime   *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// Unset while the run is under way.
+	// Unset while the run is in progress.
 	EndTime       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -840,7 +839,7 @@ func (x *RunStateCount) GetCount() uint32 {
 	return 0
 }
 
-// A step in one run. The handler and edges of a removed job are unknown.
+// A step in one run. If the step's job has been removed, its handler and dependencies are unknown.
 type NodeRun struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -947,7 +946,7 @@ type ListWorkflowsRequest struct {
 	// All namespaces when empty.
 	Namespace string        `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	State     WorkflowState `protobuf:"varint,2,opt,name=state,proto3,enum=raftsched.v1.WorkflowState" json:"state,omitempty"`
-	// A part of the name, or of first_node where there is no name. Case does not matter.
+	// A substring of the name, or of first_node for an unnamed workflow, ignoring case.
 	Search string `protobuf:"bytes,3,opt,name=search,proto3" json:"search,omitempty"`
 	// 1–1,000; 100 when 0.
 	PageSize      uint32       `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
@@ -1923,7 +1922,7 @@ func (x *TriggerWorkflowRequest) GetIgnoreOverlap() bool {
 type TriggerWorkflowResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The time by which GetWorkflowRun finds the run.
+	// The scheduled time of the new run; pass it to GetWorkflowRun.
 	ScheduledFor  *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=scheduled_for,json=scheduledFor,proto3" json:"scheduled_for,omitempty"`
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -35,29 +35,30 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Workflows: jobs that depend on each other, created in one step.
+// A workflow is a graph of dependent jobs, called steps, that are created atomically.
 type WorkflowServiceClient interface {
-	// Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-	// ErrorInfo's metadata.
+	// Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+	// metadata show the offending path.
 	CreateWorkflow(ctx context.Context, in *CreateWorkflowRequest, opts ...grpc.CallOption) (*CreateWorkflowResponse, error)
 	// Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed.
 	GetWorkflow(ctx context.Context, in *GetWorkflowRequest, opts ...grpc.CallOption) (*GetWorkflowResponse, error)
 	// Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
 	ListWorkflows(ctx context.Context, in *ListWorkflowsRequest, opts ...grpc.CallOption) (*ListWorkflowsResponse, error)
-	// Returns the graph, with each step's state in the run for one tick.
+	// Returns the dependency graph, with each step's state in the run for one tick.
 	GetWorkflowRun(ctx context.Context, in *GetWorkflowRunRequest, opts ...grpc.CallOption) (*GetWorkflowRunResponse, error)
 	// Lists a workflow's runs, newest first. The pages of a large workflow are short.
 	ListWorkflowRuns(ctx context.Context, in *ListWorkflowRunsRequest, opts ...grpc.CallOption) (*ListWorkflowRunsResponse, error)
-	// Pauses every step that is still to run. Executions under way go on.
+	// Pauses every step that is still to run. Executions in progress continue.
 	PauseWorkflow(ctx context.Context, in *PauseWorkflowRequest, opts ...grpc.CallOption) (*PauseWorkflowResponse, error)
 	// Resumes every paused step.
 	ResumeWorkflow(ctx context.Context, in *ResumeWorkflowRequest, opts ...grpc.CallOption) (*ResumeWorkflowResponse, error)
-	// Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop.
+	// Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+	// notified to stop them.
 	CancelWorkflow(ctx context.Context, in *CancelWorkflowRequest, opts ...grpc.CallOption) (*CancelWorkflowResponse, error)
 	// Cancels a workflow, and removes its jobs with their history.
 	DeleteWorkflow(ctx context.Context, in *DeleteWorkflowRequest, opts ...grpc.CallOption) (*DeleteWorkflowResponse, error)
-	// Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-	// come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+	// Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+	// fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
 	TriggerWorkflow(ctx context.Context, in *TriggerWorkflowRequest, opts ...grpc.CallOption) (*TriggerWorkflowResponse, error)
 }
 
@@ -173,29 +174,30 @@ func (c *workflowServiceClient) TriggerWorkflow(ctx context.Context, in *Trigger
 // All implementations must embed UnimplementedWorkflowServiceServer
 // for forward compatibility.
 //
-// Workflows: jobs that depend on each other, created in one step.
+// A workflow is a graph of dependent jobs, called steps, that are created atomically.
 type WorkflowServiceServer interface {
-	// Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-	// ErrorInfo's metadata.
+	// Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+	// metadata show the offending path.
 	CreateWorkflow(context.Context, *CreateWorkflowRequest) (*CreateWorkflowResponse, error)
 	// Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed.
 	GetWorkflow(context.Context, *GetWorkflowRequest) (*GetWorkflowResponse, error)
 	// Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
 	ListWorkflows(context.Context, *ListWorkflowsRequest) (*ListWorkflowsResponse, error)
-	// Returns the graph, with each step's state in the run for one tick.
+	// Returns the dependency graph, with each step's state in the run for one tick.
 	GetWorkflowRun(context.Context, *GetWorkflowRunRequest) (*GetWorkflowRunResponse, error)
 	// Lists a workflow's runs, newest first. The pages of a large workflow are short.
 	ListWorkflowRuns(context.Context, *ListWorkflowRunsRequest) (*ListWorkflowRunsResponse, error)
-	// Pauses every step that is still to run. Executions under way go on.
+	// Pauses every step that is still to run. Executions in progress continue.
 	PauseWorkflow(context.Context, *PauseWorkflowRequest) (*PauseWorkflowResponse, error)
 	// Resumes every paused step.
 	ResumeWorkflow(context.Context, *ResumeWorkflowRequest) (*ResumeWorkflowResponse, error)
-	// Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop.
+	// Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+	// notified to stop them.
 	CancelWorkflow(context.Context, *CancelWorkflowRequest) (*CancelWorkflowResponse, error)
 	// Cancels a workflow, and removes its jobs with their history.
 	DeleteWorkflow(context.Context, *DeleteWorkflowRequest) (*DeleteWorkflowResponse, error)
-	// Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-	// come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+	// Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+	// fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
 	TriggerWorkflow(context.Context, *TriggerWorkflowRequest) (*TriggerWorkflowResponse, error)
 	mustEmbedUnimplementedWorkflowServiceServer()
 }

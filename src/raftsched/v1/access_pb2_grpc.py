@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AccessServiceStub(object):
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     def __init__(self, channel):
@@ -69,12 +69,12 @@ class AccessServiceStub(object):
 
 
 class AccessServiceServicer(object):
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     def CreateGrant(self, request, context):
-        """Gives a role to a new token, a certificate or a person.
+        """Creates a grant, which gives a role to a new token, a client certificate or a person.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -88,21 +88,21 @@ class AccessServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RevokeGrant(self, request, context):
-        """Removes a grant. Its open streams end.
+        """Removes a grant, and ends the streams that were opened with it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WhoAmI(self, request, context):
-        """Tells the caller its own name, its role and the calls that it may make.
+        """Returns the caller's name, its role and the calls that it may make.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def SetAccessMode(self, request, context):
-        """Switches the checks on or off, for the whole cluster.
+        """Turns access control on or off for the whole cluster.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -157,8 +157,8 @@ def add_AccessServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AccessService(object):
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     @staticmethod

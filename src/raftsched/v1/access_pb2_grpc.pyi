@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AccessServiceStub:
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     @_typing.overload
@@ -36,41 +36,41 @@ class AccessServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AccessServiceAsyncStub: ...
     CreateGrant: _grpc.UnaryUnaryMultiCallable[_access_pb2.CreateGrantRequest, _access_pb2.CreateGrantResponse]
-    """Gives a role to a new token, a certificate or a person."""
+    """Creates a grant, which gives a role to a new token, a client certificate or a person."""
     ListGrants: _grpc.UnaryUnaryMultiCallable[_access_pb2.ListGrantsRequest, _access_pb2.ListGrantsResponse]
     """Lists grants by name. Neither tokens nor their hashes are shown."""
     RevokeGrant: _grpc.UnaryUnaryMultiCallable[_access_pb2.RevokeGrantRequest, _access_pb2.RevokeGrantResponse]
-    """Removes a grant. Its open streams end."""
+    """Removes a grant, and ends the streams that were opened with it."""
     WhoAmI: _grpc.UnaryUnaryMultiCallable[_access_pb2.WhoAmIRequest, _access_pb2.WhoAmIResponse]
-    """Tells the caller its own name, its role and the calls that it may make."""
+    """Returns the caller's name, its role and the calls that it may make."""
     SetAccessMode: _grpc.UnaryUnaryMultiCallable[_access_pb2.SetAccessModeRequest, _access_pb2.SetAccessModeResponse]
-    """Switches the checks on or off, for the whole cluster."""
+    """Turns access control on or off for the whole cluster."""
     ListRefusals: _grpc.UnaryUnaryMultiCallable[_access_pb2.ListRefusalsRequest, _access_pb2.ListRefusalsResponse]
     """Lists the callers that this node has refused, or would have refused, since its start."""
 
 @_typing.type_check_only
 class AccessServiceAsyncStub(AccessServiceStub):
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateGrant: _aio.UnaryUnaryMultiCallable[_access_pb2.CreateGrantRequest, _access_pb2.CreateGrantResponse]  # type: ignore[assignment]
-    """Gives a role to a new token, a certificate or a person."""
+    """Creates a grant, which gives a role to a new token, a client certificate or a person."""
     ListGrants: _aio.UnaryUnaryMultiCallable[_access_pb2.ListGrantsRequest, _access_pb2.ListGrantsResponse]  # type: ignore[assignment]
     """Lists grants by name. Neither tokens nor their hashes are shown."""
     RevokeGrant: _aio.UnaryUnaryMultiCallable[_access_pb2.RevokeGrantRequest, _access_pb2.RevokeGrantResponse]  # type: ignore[assignment]
-    """Removes a grant. Its open streams end."""
+    """Removes a grant, and ends the streams that were opened with it."""
     WhoAmI: _aio.UnaryUnaryMultiCallable[_access_pb2.WhoAmIRequest, _access_pb2.WhoAmIResponse]  # type: ignore[assignment]
-    """Tells the caller its own name, its role and the calls that it may make."""
+    """Returns the caller's name, its role and the calls that it may make."""
     SetAccessMode: _aio.UnaryUnaryMultiCallable[_access_pb2.SetAccessModeRequest, _access_pb2.SetAccessModeResponse]  # type: ignore[assignment]
-    """Switches the checks on or off, for the whole cluster."""
+    """Turns access control on or off for the whole cluster."""
     ListRefusals: _aio.UnaryUnaryMultiCallable[_access_pb2.ListRefusalsRequest, _access_pb2.ListRefusalsResponse]  # type: ignore[assignment]
     """Lists the callers that this node has refused, or would have refused, since its start."""
 
 class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need level 3.
-    Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
+    cluster level 3. Since 0.3.0.
     """
 
     @_abc_1.abstractmethod
@@ -79,7 +79,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.CreateGrantRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.CreateGrantResponse, _abc.Awaitable[_access_pb2.CreateGrantResponse]]:
-        """Gives a role to a new token, a certificate or a person."""
+        """Creates a grant, which gives a role to a new token, a client certificate or a person."""
 
     @_abc_1.abstractmethod
     def ListGrants(
@@ -95,7 +95,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.RevokeGrantRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.RevokeGrantResponse, _abc.Awaitable[_access_pb2.RevokeGrantResponse]]:
-        """Removes a grant. Its open streams end."""
+        """Removes a grant, and ends the streams that were opened with it."""
 
     @_abc_1.abstractmethod
     def WhoAmI(
@@ -103,7 +103,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.WhoAmIRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.WhoAmIResponse, _abc.Awaitable[_access_pb2.WhoAmIResponse]]:
-        """Tells the caller its own name, its role and the calls that it may make."""
+        """Returns the caller's name, its role and the calls that it may make."""
 
     @_abc_1.abstractmethod
     def SetAccessMode(
@@ -111,7 +111,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.SetAccessModeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.SetAccessModeResponse, _abc.Awaitable[_access_pb2.SetAccessModeResponse]]:
-        """Switches the checks on or off, for the whole cluster."""
+        """Turns access control on or off for the whole cluster."""
 
     @_abc_1.abstractmethod
     def ListRefusals(

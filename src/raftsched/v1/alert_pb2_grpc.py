@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AlertServiceStub(object):
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     def __init__(self, channel):
@@ -84,12 +84,13 @@ class AlertServiceStub(object):
 
 
 class AlertServiceServicer(object):
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     def ListAlerts(self, request, context):
-        """Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first.
+        """Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+        first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -117,8 +118,8 @@ class AlertServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PutAlertChannel(self, request, context):
-        """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-        sends again.
+        """Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+        stopped resumes sending.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -132,15 +133,15 @@ class AlertServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteAlertChannel(self, request, context):
-        """Deletes a channel that no rule names, with its deliveries. Safe to repeat.
+        """Deletes a channel that no rule uses, together with its deliveries. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TestAlertChannel(self, request, context):
-        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-        arrives, a stopped channel sends again.
+        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+        a stopped channel resumes sending.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -210,8 +211,8 @@ def add_AlertServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AlertService(object):
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     @staticmethod

@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AlertServiceStub:
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     @_typing.overload
@@ -36,7 +36,9 @@ class AlertServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AlertServiceAsyncStub: ...
     ListAlerts: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertsRequest, _alert_pb2.ListAlertsResponse]
-    """Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first."""
+    """Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+    first.
+    """
     PutAlertRule: _grpc.UnaryUnaryMultiCallable[_alert_pb2.PutAlertRuleRequest, _alert_pb2.PutAlertRuleResponse]
     """Creates or replaces a rule. Changing anything but its channels resolves its open alerts."""
     ListAlertRules: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertRulesRequest, _alert_pb2.ListAlertRulesResponse]
@@ -44,29 +46,31 @@ class AlertServiceStub:
     DeleteAlertRule: _grpc.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertRuleRequest, _alert_pb2.DeleteAlertRuleResponse]
     """Deletes a rule and resolves its open alerts. Safe to repeat."""
     PutAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.PutAlertChannelRequest, _alert_pb2.PutAlertChannelResponse]
-    """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-    sends again.
+    """Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+    stopped resumes sending.
     """
     ListAlertChannels: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertChannelsRequest, _alert_pb2.ListAlertChannelsResponse]
     """Lists channels by name, with their health and without their secrets."""
     DeleteAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertChannelRequest, _alert_pb2.DeleteAlertChannelResponse]
-    """Deletes a channel that no rule names, with its deliveries. Safe to repeat."""
+    """Deletes a channel that no rule uses, together with its deliveries. Safe to repeat."""
     TestAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.TestAlertChannelRequest, _alert_pb2.TestAlertChannelResponse]
-    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-    arrives, a stopped channel sends again.
+    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+    a stopped channel resumes sending.
     """
     ListAlertDeliveries: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertDeliveriesRequest, _alert_pb2.ListAlertDeliveriesResponse]
     """Lists a channel's last 5,000 deliveries, newest first."""
 
 @_typing.type_check_only
 class AlertServiceAsyncStub(AlertServiceStub):
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListAlerts: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertsRequest, _alert_pb2.ListAlertsResponse]  # type: ignore[assignment]
-    """Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first."""
+    """Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+    first.
+    """
     PutAlertRule: _aio.UnaryUnaryMultiCallable[_alert_pb2.PutAlertRuleRequest, _alert_pb2.PutAlertRuleResponse]  # type: ignore[assignment]
     """Creates or replaces a rule. Changing anything but its channels resolves its open alerts."""
     ListAlertRules: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertRulesRequest, _alert_pb2.ListAlertRulesResponse]  # type: ignore[assignment]
@@ -74,23 +78,23 @@ class AlertServiceAsyncStub(AlertServiceStub):
     DeleteAlertRule: _aio.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertRuleRequest, _alert_pb2.DeleteAlertRuleResponse]  # type: ignore[assignment]
     """Deletes a rule and resolves its open alerts. Safe to repeat."""
     PutAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.PutAlertChannelRequest, _alert_pb2.PutAlertChannelResponse]  # type: ignore[assignment]
-    """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-    sends again.
+    """Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+    stopped resumes sending.
     """
     ListAlertChannels: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertChannelsRequest, _alert_pb2.ListAlertChannelsResponse]  # type: ignore[assignment]
     """Lists channels by name, with their health and without their secrets."""
     DeleteAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertChannelRequest, _alert_pb2.DeleteAlertChannelResponse]  # type: ignore[assignment]
-    """Deletes a channel that no rule names, with its deliveries. Safe to repeat."""
+    """Deletes a channel that no rule uses, together with its deliveries. Safe to repeat."""
     TestAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.TestAlertChannelRequest, _alert_pb2.TestAlertChannelResponse]  # type: ignore[assignment]
-    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-    arrives, a stopped channel sends again.
+    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+    a stopped channel resumes sending.
     """
     ListAlertDeliveries: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertDeliveriesRequest, _alert_pb2.ListAlertDeliveriesResponse]  # type: ignore[assignment]
     """Lists a channel's last 5,000 deliveries, newest first."""
 
 class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
-    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
-    Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
+    """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when the condition
+    ends. Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
 
     @_abc_1.abstractmethod
@@ -99,7 +103,9 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.ListAlertsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.ListAlertsResponse, _abc.Awaitable[_alert_pb2.ListAlertsResponse]]:
-        """Lists the open alerts, the cluster's alarms first; or the resolved alerts, newest first."""
+        """Lists the open alerts, with the cluster's alarms first. On request, lists the resolved alerts instead, newest
+        first.
+        """
 
     @_abc_1.abstractmethod
     def PutAlertRule(
@@ -131,8 +137,8 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.PutAlertChannelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.PutAlertChannelResponse, _abc.Awaitable[_alert_pb2.PutAlertChannelResponse]]:
-        """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
-        sends again.
+        """Creates or replaces a channel. The node's settings must allow its address. A channel that was backing off or
+        stopped resumes sending.
         """
 
     @_abc_1.abstractmethod
@@ -149,7 +155,7 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.DeleteAlertChannelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.DeleteAlertChannelResponse, _abc.Awaitable[_alert_pb2.DeleteAlertChannelResponse]]:
-        """Deletes a channel that no rule names, with its deliveries. Safe to repeat."""
+        """Deletes a channel that no rule uses, together with its deliveries. Safe to repeat."""
 
     @_abc_1.abstractmethod
     def TestAlertChannel(
@@ -157,8 +163,8 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.TestAlertChannelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.TestAlertChannelResponse, _abc.Awaitable[_alert_pb2.TestAlertChannelResponse]]:
-        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
-        arrives, a stopped channel sends again.
+        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message is delivered,
+        a stopped channel resumes sending.
         """
 
     @_abc_1.abstractmethod

@@ -28,8 +28,9 @@ if _version_not_supported:
 class ApplyServiceStub(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     def __init__(self, channel):
@@ -68,21 +69,23 @@ class ApplyServiceStub(object):
 class ApplyServiceServicer(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     def EnsureJob(self, request, context):
-        """Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-        fired runs again only for another run_at in the future. Delays count from the first request that named them.
+        """Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+        fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+        counts from the first request that contained it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EnsureWorkflow(self, request, context):
-        """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-        workflow finishes the runs that it has begun, and is then cancelled.
+        """Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+        id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -103,8 +106,8 @@ class ApplyServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Apply(self, request, context):
-        """Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-        steps: repeat a call that was interrupted.
+        """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+        The changes are not atomic, so repeat a call that was interrupted.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -149,8 +152,9 @@ def add_ApplyServiceServicer_to_server(servicer, server):
 class ApplyService(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     @staticmethod

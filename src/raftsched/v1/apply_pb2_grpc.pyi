@@ -29,8 +29,9 @@ GRPC_VERSION: str
 class ApplyServiceStub:
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     @_typing.overload
@@ -38,53 +39,57 @@ class ApplyServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ApplyServiceAsyncStub: ...
     EnsureJob: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureJobRequest, _apply_pb2.EnsureJobResponse]
-    """Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-    fired runs again only for another run_at in the future. Delays count from the first request that named them.
+    """Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+    fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+    counts from the first request that contained it.
     """
     EnsureWorkflow: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureWorkflowRequest, _apply_pb2.EnsureWorkflowResponse]
-    """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-    workflow finishes the runs that it has begun, and is then cancelled.
+    """Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+    id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
     """
     EnsureCalendar: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureCalendarRequest, _apply_pb2.EnsureCalendarResponse]
     """Creates or updates a calendar."""
     EnsureLimit: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureLimitRequest, _apply_pb2.EnsureLimitResponse]
     """Creates or updates a limit."""
     Apply: _grpc.UnaryUnaryMultiCallable[_apply_pb2.ApplyRequest, _apply_pb2.ApplyResponse]
-    """Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-    steps: repeat a call that was interrupted.
+    """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+    The changes are not atomic, so repeat a call that was interrupted.
     """
 
 @_typing.type_check_only
 class ApplyServiceAsyncStub(ApplyServiceStub):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     EnsureJob: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureJobRequest, _apply_pb2.EnsureJobResponse]  # type: ignore[assignment]
-    """Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-    fired runs again only for another run_at in the future. Delays count from the first request that named them.
+    """Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+    fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+    counts from the first request that contained it.
     """
     EnsureWorkflow: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureWorkflowRequest, _apply_pb2.EnsureWorkflowResponse]  # type: ignore[assignment]
-    """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-    workflow finishes the runs that it has begun, and is then cancelled.
+    """Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+    id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
     """
     EnsureCalendar: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureCalendarRequest, _apply_pb2.EnsureCalendarResponse]  # type: ignore[assignment]
     """Creates or updates a calendar."""
     EnsureLimit: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureLimitRequest, _apply_pb2.EnsureLimitResponse]  # type: ignore[assignment]
     """Creates or updates a limit."""
     Apply: _aio.UnaryUnaryMultiCallable[_apply_pb2.ApplyRequest, _apply_pb2.ApplyResponse]  # type: ignore[assignment]
-    """Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-    steps: repeat a call that was interrupted.
+    """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+    The changes are not atomic, so repeat a call that was interrupted.
     """
 
 class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
-    A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
-    is left alone. Any number of callers may send the same request at once, and one of them makes the change.
+    A request describes the whole resource: settings that it omits return to their defaults. A resource that already
+    matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
+    makes the change.
     """
 
     @_abc_1.abstractmethod
@@ -93,8 +98,9 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _apply_pb2.EnsureJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.EnsureJobResponse, _abc.Awaitable[_apply_pb2.EnsureJobResponse]]:
-        """Creates or updates a named job. A paused job stays paused, and a cancelled job is created anew. A one-off that has
-        fired runs again only for another run_at in the future. Delays count from the first request that named them.
+        """Creates or updates a named job. A paused job stays paused, and a cancelled job is created again. A one-off that has
+        fired runs again only if the request gives a different run_at in the future. A relative time, such as `delay`,
+        counts from the first request that contained it.
         """
 
     @_abc_1.abstractmethod
@@ -103,8 +109,8 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _apply_pb2.EnsureWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.EnsureWorkflowResponse, _abc.Awaitable[_apply_pb2.EnsureWorkflowResponse]]:
-        """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
-        workflow finishes the runs that it has begun, and is then cancelled.
+        """Works like EnsureJob for a workflow. If the steps, dependencies or dependency rules differ, a workflow with a new
+        id replaces the old one. The old workflow finishes the runs that it has begun, and is then cancelled.
         """
 
     @_abc_1.abstractmethod
@@ -129,8 +135,8 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _apply_pb2.ApplyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.ApplyResponse, _abc.Awaitable[_apply_pb2.ApplyResponse]]:
-        """Ensures up to 100,000 resources of an application. All are checked before any changes. The changes are then made in
-        steps: repeat a call that was interrupted.
+        """Creates or updates up to 100,000 resources of an application. All resources are validated before anything changes.
+        The changes are not atomic, so repeat a call that was interrupted.
         """
 
 def add_ApplyServiceServicer_to_server(servicer: ApplyServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -74,7 +74,7 @@ class BackfillServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CreateBackfill(self, request, context):
-        """Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it.
+        """Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -95,7 +95,7 @@ class BackfillServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CancelBackfill(self, request, context):
-        """Stops the backfill from firing. Executions that have fired go on. Safe to repeat.
+        """Stops the backfill from firing. Executions that have already fired continue. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

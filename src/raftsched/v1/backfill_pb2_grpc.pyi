@@ -36,13 +36,13 @@ class BackfillServiceStub:
     PreviewBackfill: _grpc.UnaryUnaryMultiCallable[_backfill_pb2.PreviewBackfillRequest, _backfill_pb2.PreviewBackfillResponse]
     """Counts the scheduled times in the range, and how many of them have run. Changes nothing."""
     CreateBackfill: _grpc.UnaryUnaryMultiCallable[_backfill_pb2.CreateBackfillRequest, _backfill_pb2.CreateBackfillResponse]
-    """Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it."""
+    """Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it."""
     GetBackfill: _grpc.UnaryUnaryMultiCallable[_backfill_pb2.GetBackfillRequest, _backfill_pb2.GetBackfillResponse]
     """Returns a backfill with its progress."""
     ListBackfills: _grpc.UnaryUnaryMultiCallable[_backfill_pb2.ListBackfillsRequest, _backfill_pb2.ListBackfillsResponse]
     """Lists the backfills of one job, newest first."""
     CancelBackfill: _grpc.UnaryUnaryMultiCallable[_backfill_pb2.CancelBackfillRequest, _backfill_pb2.CancelBackfillResponse]
-    """Stops the backfill from firing. Executions that have fired go on. Safe to repeat."""
+    """Stops the backfill from firing. Executions that have already fired continue. Safe to repeat."""
 
 @_typing.type_check_only
 class BackfillServiceAsyncStub(BackfillServiceStub):
@@ -52,13 +52,13 @@ class BackfillServiceAsyncStub(BackfillServiceStub):
     PreviewBackfill: _aio.UnaryUnaryMultiCallable[_backfill_pb2.PreviewBackfillRequest, _backfill_pb2.PreviewBackfillResponse]  # type: ignore[assignment]
     """Counts the scheduled times in the range, and how many of them have run. Changes nothing."""
     CreateBackfill: _aio.UnaryUnaryMultiCallable[_backfill_pb2.CreateBackfillRequest, _backfill_pb2.CreateBackfillResponse]  # type: ignore[assignment]
-    """Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it."""
+    """Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it."""
     GetBackfill: _aio.UnaryUnaryMultiCallable[_backfill_pb2.GetBackfillRequest, _backfill_pb2.GetBackfillResponse]  # type: ignore[assignment]
     """Returns a backfill with its progress."""
     ListBackfills: _aio.UnaryUnaryMultiCallable[_backfill_pb2.ListBackfillsRequest, _backfill_pb2.ListBackfillsResponse]  # type: ignore[assignment]
     """Lists the backfills of one job, newest first."""
     CancelBackfill: _aio.UnaryUnaryMultiCallable[_backfill_pb2.CancelBackfillRequest, _backfill_pb2.CancelBackfillResponse]  # type: ignore[assignment]
-    """Stops the backfill from firing. Executions that have fired go on. Safe to repeat."""
+    """Stops the backfill from firing. Executions that have already fired continue. Safe to repeat."""
 
 class BackfillServiceServicer(metaclass=_abc_1.ABCMeta):
     """A backfill runs a recurring job for past scheduled times."""
@@ -77,7 +77,7 @@ class BackfillServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _backfill_pb2.CreateBackfillRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_backfill_pb2.CreateBackfillResponse, _abc.Awaitable[_backfill_pb2.CreateBackfillResponse]]:
-        """Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it."""
+        """Runs the scheduled times that have not run, oldest first. Each time runs once, even if several backfills cover it."""
 
     @_abc_1.abstractmethod
     def GetBackfill(
@@ -101,6 +101,6 @@ class BackfillServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _backfill_pb2.CancelBackfillRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_backfill_pb2.CancelBackfillResponse, _abc.Awaitable[_backfill_pb2.CancelBackfillResponse]]:
-        """Stops the backfill from firing. Executions that have fired go on. Safe to repeat."""
+        """Stops the backfill from firing. Executions that have already fired continue. Safe to repeat."""
 
 def add_BackfillServiceServicer_to_server(servicer: BackfillServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -26,8 +26,9 @@ if _version_not_supported:
 
 
 class BulkServiceStub(object):
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     def __init__(self, channel):
@@ -64,19 +65,20 @@ class BulkServiceStub(object):
 
 
 class BulkServiceServicer(object):
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     def PreviewBulkAction(self, request, context):
-        """Counts the items that the action would take now. Changes nothing. Add up the counts of all pages.
+        """Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateBulkAction(self, request, context):
-        """Starts the action and returns at once. Up to 100 actions may run, taking turns.
+        """Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -97,7 +99,7 @@ class BulkServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CancelBulkAction(self, request, context):
-        """Stops the action. Its work so far stays done. An action that has ended stays as it is.
+        """Stops the action, without undoing its changes. Has no effect on an action that has ended.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -140,8 +142,9 @@ def add_BulkServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class BulkService(object):
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     @staticmethod

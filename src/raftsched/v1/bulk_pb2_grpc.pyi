@@ -27,8 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class BulkServiceStub:
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     @_typing.overload
@@ -36,37 +37,39 @@ class BulkServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> BulkServiceAsyncStub: ...
     PreviewBulkAction: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.PreviewBulkActionRequest, _bulk_pb2.PreviewBulkActionResponse]
-    """Counts the items that the action would take now. Changes nothing. Add up the counts of all pages."""
+    """Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages."""
     CreateBulkAction: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.CreateBulkActionRequest, _bulk_pb2.CreateBulkActionResponse]
-    """Starts the action and returns at once. Up to 100 actions may run, taking turns."""
+    """Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin."""
     GetBulkAction: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.GetBulkActionRequest, _bulk_pb2.GetBulkActionResponse]
     """Returns an action with its progress."""
     ListBulkActions: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.ListBulkActionsRequest, _bulk_pb2.ListBulkActionsResponse]
     """Lists actions, newest first. The cluster keeps the last 1,000."""
     CancelBulkAction: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.CancelBulkActionRequest, _bulk_pb2.CancelBulkActionResponse]
-    """Stops the action. Its work so far stays done. An action that has ended stays as it is."""
+    """Stops the action, without undoing its changes. Has no effect on an action that has ended."""
 
 @_typing.type_check_only
 class BulkServiceAsyncStub(BulkServiceStub):
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PreviewBulkAction: _aio.UnaryUnaryMultiCallable[_bulk_pb2.PreviewBulkActionRequest, _bulk_pb2.PreviewBulkActionResponse]  # type: ignore[assignment]
-    """Counts the items that the action would take now. Changes nothing. Add up the counts of all pages."""
+    """Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages."""
     CreateBulkAction: _aio.UnaryUnaryMultiCallable[_bulk_pb2.CreateBulkActionRequest, _bulk_pb2.CreateBulkActionResponse]  # type: ignore[assignment]
-    """Starts the action and returns at once. Up to 100 actions may run, taking turns."""
+    """Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin."""
     GetBulkAction: _aio.UnaryUnaryMultiCallable[_bulk_pb2.GetBulkActionRequest, _bulk_pb2.GetBulkActionResponse]  # type: ignore[assignment]
     """Returns an action with its progress."""
     ListBulkActions: _aio.UnaryUnaryMultiCallable[_bulk_pb2.ListBulkActionsRequest, _bulk_pb2.ListBulkActionsResponse]  # type: ignore[assignment]
     """Lists actions, newest first. The cluster keeps the last 1,000."""
     CancelBulkAction: _aio.UnaryUnaryMultiCallable[_bulk_pb2.CancelBulkActionRequest, _bulk_pb2.CancelBulkActionResponse]  # type: ignore[assignment]
-    """Stops the action. Its work so far stays done. An action that has ended stays as it is."""
+    """Stops the action, without undoing its changes. Has no effect on an action that has ended."""
 
 class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
-    """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
-    steps beside its other work, also across leader changes. Needs level 2.
+    """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
+    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
+    2.
     """
 
     @_abc_1.abstractmethod
@@ -75,7 +78,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.PreviewBulkActionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.PreviewBulkActionResponse, _abc.Awaitable[_bulk_pb2.PreviewBulkActionResponse]]:
-        """Counts the items that the action would take now. Changes nothing. Add up the counts of all pages."""
+        """Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages."""
 
     @_abc_1.abstractmethod
     def CreateBulkAction(
@@ -83,7 +86,7 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.CreateBulkActionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.CreateBulkActionResponse, _abc.Awaitable[_bulk_pb2.CreateBulkActionResponse]]:
-        """Starts the action and returns at once. Up to 100 actions may run, taking turns."""
+        """Starts the action and returns at once. Up to 100 actions may run at a time; they advance round-robin."""
 
     @_abc_1.abstractmethod
     def GetBulkAction(
@@ -107,6 +110,6 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _bulk_pb2.CancelBulkActionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.CancelBulkActionResponse, _abc.Awaitable[_bulk_pb2.CancelBulkActionResponse]]:
-        """Stops the action. Its work so far stays done. An action that has ended stays as it is."""
+        """Stops the action, without undoing its changes. Has no effect on an action that has ended."""
 
 def add_BulkServiceServicer_to_server(servicer: BulkServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class CalendarServiceStub(object):
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
     """
 
     def __init__(self, channel):
@@ -58,11 +59,12 @@ class CalendarServiceStub(object):
 
 
 class CalendarServiceServicer(object):
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
     """
 
     def PutCalendar(self, request, context):
-        """Creates or replaces a calendar. Ticks of schedules that use it are computed anew.
+        """Creates or replaces a calendar. The ticks of the schedules that use it are recomputed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -121,7 +123,8 @@ def add_CalendarServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CalendarService(object):
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
     """
 
     @staticmethod

@@ -27,14 +27,16 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class CalendarServiceStub:
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it."""
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CalendarServiceAsyncStub: ...
     PutCalendar: _grpc.UnaryUnaryMultiCallable[_calendar_pb2.PutCalendarRequest, _calendar_pb2.PutCalendarResponse]
-    """Creates or replaces a calendar. Ticks of schedules that use it are computed anew."""
+    """Creates or replaces a calendar. The ticks of the schedules that use it are recomputed."""
     GetCalendar: _grpc.UnaryUnaryMultiCallable[_calendar_pb2.GetCalendarRequest, _calendar_pb2.GetCalendarResponse]
     """Returns a calendar with its dates and windows."""
     ListCalendars: _grpc.UnaryUnaryMultiCallable[_calendar_pb2.ListCalendarsRequest, _calendar_pb2.ListCalendarsResponse]
@@ -44,11 +46,13 @@ class CalendarServiceStub:
 
 @_typing.type_check_only
 class CalendarServiceAsyncStub(CalendarServiceStub):
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it."""
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutCalendar: _aio.UnaryUnaryMultiCallable[_calendar_pb2.PutCalendarRequest, _calendar_pb2.PutCalendarResponse]  # type: ignore[assignment]
-    """Creates or replaces a calendar. Ticks of schedules that use it are computed anew."""
+    """Creates or replaces a calendar. The ticks of the schedules that use it are recomputed."""
     GetCalendar: _aio.UnaryUnaryMultiCallable[_calendar_pb2.GetCalendarRequest, _calendar_pb2.GetCalendarResponse]  # type: ignore[assignment]
     """Returns a calendar with its dates and windows."""
     ListCalendars: _aio.UnaryUnaryMultiCallable[_calendar_pb2.ListCalendarsRequest, _calendar_pb2.ListCalendarsResponse]  # type: ignore[assignment]
@@ -57,7 +61,9 @@ class CalendarServiceAsyncStub(CalendarServiceStub):
     """Deletes a calendar. Fails with FAILED_PRECONDITION while a job's schedule uses it."""
 
 class CalendarServiceServicer(metaclass=_abc_1.ABCMeta):
-    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it."""
+    """A calendar is a named set of days and time windows. A schedule that uses a calendar excludes or moves the ticks that
+    fall within it.
+    """
 
     @_abc_1.abstractmethod
     def PutCalendar(
@@ -65,7 +71,7 @@ class CalendarServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _calendar_pb2.PutCalendarRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_calendar_pb2.PutCalendarResponse, _abc.Awaitable[_calendar_pb2.PutCalendarResponse]]:
-        """Creates or replaces a calendar. Ticks of schedules that use it are computed anew."""
+        """Creates or replaces a calendar. The ticks of the schedules that use it are recomputed."""
 
     @_abc_1.abstractmethod
     def GetCalendar(

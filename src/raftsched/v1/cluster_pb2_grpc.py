@@ -80,28 +80,30 @@ class ClusterServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def GetStatus(self, request, context):
-        """Returns this node's view of the cluster. Each node answers for itself.
+        """Returns this node's view of the cluster. The call is not forwarded to the leader.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetHealth(self, request, context):
-        """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0.
+        """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+        rule. Since 0.3.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StartVerification(self, request, context):
-        """Makes every node search its whole state and log for damage while it works. Returns once this node has begun.
+        """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+        has begun.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetVerification(self, request, context):
-        """Returns the progress of this node's newest verification. The node answers even when it serves nothing else.
+        """Returns the progress of this node's latest verification. The node responds even when it refuses all other calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -115,15 +117,16 @@ class ClusterServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def AddNode(self, request, context):
-        """Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-        makes the learner a voter when it has the whole state; see Node.role.
+        """Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+        promotes the learner to a voter when the learner has the whole state; see Node.role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveNode(self, request, context):
-        """Removes a node. A leader hands over first. Removing a node that is not a member is no error.
+        """Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+        not an error.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -32,21 +32,27 @@ class ClusterServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ClusterServiceAsyncStub: ...
     GetStatus: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetStatusRequest, _cluster_pb2.GetStatusResponse]
-    """Returns this node's view of the cluster. Each node answers for itself."""
+    """Returns this node's view of the cluster. The call is not forwarded to the leader."""
     GetHealth: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]
-    """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
+    """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+    rule. Since 0.3.0.
+    """
     StartVerification: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]
-    """Makes every node search its whole state and log for damage while it works. Returns once this node has begun."""
+    """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+    has begun.
+    """
     GetVerification: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetVerificationRequest, _cluster_pb2.GetVerificationResponse]
-    """Returns the progress of this node's newest verification. The node answers even when it serves nothing else."""
+    """Returns the progress of this node's latest verification. The node responds even when it refuses all other calls."""
     Backup: _grpc.UnaryStreamMultiCallable[_cluster_pb2.BackupRequest, _cluster_pb2.BackupResponse]
     """Streams the whole state as a backup file, with every change that was confirmed before the call."""
     AddNode: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.AddNodeRequest, _cluster_pb2.AddNodeResponse]
-    """Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-    makes the learner a voter when it has the whole state; see Node.role.
+    """Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+    promotes the learner to a voter when the learner has the whole state; see Node.role.
     """
     RemoveNode: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.RemoveNodeRequest, _cluster_pb2.RemoveNodeResponse]
-    """Removes a node. A leader hands over first. Removing a node that is not a member is no error."""
+    """Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+    not an error.
+    """
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.TransferLeadershipRequest, _cluster_pb2.TransferLeadershipResponse]
     """Moves leadership to another node."""
 
@@ -54,21 +60,27 @@ class ClusterServiceStub:
 class ClusterServiceAsyncStub(ClusterServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetStatus: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetStatusRequest, _cluster_pb2.GetStatusResponse]  # type: ignore[assignment]
-    """Returns this node's view of the cluster. Each node answers for itself."""
+    """Returns this node's view of the cluster. The call is not forwarded to the leader."""
     GetHealth: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]  # type: ignore[assignment]
-    """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
+    """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+    rule. Since 0.3.0.
+    """
     StartVerification: _aio.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]  # type: ignore[assignment]
-    """Makes every node search its whole state and log for damage while it works. Returns once this node has begun."""
+    """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+    has begun.
+    """
     GetVerification: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetVerificationRequest, _cluster_pb2.GetVerificationResponse]  # type: ignore[assignment]
-    """Returns the progress of this node's newest verification. The node answers even when it serves nothing else."""
+    """Returns the progress of this node's latest verification. The node responds even when it refuses all other calls."""
     Backup: _aio.UnaryStreamMultiCallable[_cluster_pb2.BackupRequest, _cluster_pb2.BackupResponse]  # type: ignore[assignment]
     """Streams the whole state as a backup file, with every change that was confirmed before the call."""
     AddNode: _aio.UnaryUnaryMultiCallable[_cluster_pb2.AddNodeRequest, _cluster_pb2.AddNodeResponse]  # type: ignore[assignment]
-    """Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-    makes the learner a voter when it has the whole state; see Node.role.
+    """Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+    promotes the learner to a voter when the learner has the whole state; see Node.role.
     """
     RemoveNode: _aio.UnaryUnaryMultiCallable[_cluster_pb2.RemoveNodeRequest, _cluster_pb2.RemoveNodeResponse]  # type: ignore[assignment]
-    """Removes a node. A leader hands over first. Removing a node that is not a member is no error."""
+    """Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+    not an error.
+    """
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_cluster_pb2.TransferLeadershipRequest, _cluster_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
     """Moves leadership to another node."""
 
@@ -79,7 +91,7 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.GetStatusRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.GetStatusResponse, _abc.Awaitable[_cluster_pb2.GetStatusResponse]]:
-        """Returns this node's view of the cluster. Each node answers for itself."""
+        """Returns this node's view of the cluster. The call is not forwarded to the leader."""
 
     @_abc_1.abstractmethod
     def GetHealth(
@@ -87,7 +99,9 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.GetHealthRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.GetHealthResponse, _abc.Awaitable[_cluster_pb2.GetHealthResponse]]:
-        """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
+        """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
+        rule. Since 0.3.0.
+        """
 
     @_abc_1.abstractmethod
     def StartVerification(
@@ -95,7 +109,9 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.StartVerificationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.StartVerificationResponse, _abc.Awaitable[_cluster_pb2.StartVerificationResponse]]:
-        """Makes every node search its whole state and log for damage while it works. Returns once this node has begun."""
+        """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
+        has begun.
+        """
 
     @_abc_1.abstractmethod
     def GetVerification(
@@ -103,7 +119,7 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.GetVerificationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.GetVerificationResponse, _abc.Awaitable[_cluster_pb2.GetVerificationResponse]]:
-        """Returns the progress of this node's newest verification. The node answers even when it serves nothing else."""
+        """Returns the progress of this node's latest verification. The node responds even when it refuses all other calls."""
 
     @_abc_1.abstractmethod
     def Backup(
@@ -119,8 +135,8 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.AddNodeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.AddNodeResponse, _abc.Awaitable[_cluster_pb2.AddNodeResponse]]:
-        """Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
-        makes the learner a voter when it has the whole state; see Node.role.
+        """Adds a node as a learner. Any node accepts the call, and responds once a majority has stored the change. The leader
+        promotes the learner to a voter when the learner has the whole state; see Node.role.
         """
 
     @_abc_1.abstractmethod
@@ -129,7 +145,9 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.RemoveNodeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.RemoveNodeResponse, _abc.Awaitable[_cluster_pb2.RemoveNodeResponse]]:
-        """Removes a node. A leader hands over first. Removing a node that is not a member is no error."""
+        """Removes a node. If that node is the leader, it transfers leadership first. Removing a node that is not a member is
+        not an error.
+        """
 
     @_abc_1.abstractmethod
     def TransferLeadership(

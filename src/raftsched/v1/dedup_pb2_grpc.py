@@ -26,7 +26,8 @@ if _version_not_supported:
 
 
 class DedupServiceStub(object):
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
     """
 
     def __init__(self, channel):
@@ -53,27 +54,30 @@ class DedupServiceStub(object):
 
 
 class DedupServiceServicer(object):
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
     """
 
     def Claim(self, request, context):
-        """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-        result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+        """Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+        owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+        lease has ended, so a stale attempt cannot claim a key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Complete(self, request, context):
-        """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-        another attempt has claimed the key since, or if the key has expired.
+        """Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+        if another attempt has claimed the key since, or if the key has expired.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BulkChangeKeys(self, request, context):
-        """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat.
+        """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+        fails independently of the others. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -106,7 +110,8 @@ def add_DedupServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DedupService(object):
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
     """
 
     @staticmethod

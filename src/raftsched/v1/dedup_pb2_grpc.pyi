@@ -27,41 +27,53 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class DedupServiceStub:
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers."""
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
+    """
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> DedupServiceAsyncStub: ...
     Claim: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.ClaimRequest, _dedup_pb2.ClaimResponse]
-    """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-    result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+    """Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+    owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+    lease has ended, so a stale attempt cannot claim a key.
     """
     Complete: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.CompleteRequest, _dedup_pb2.CompleteResponse]
-    """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-    another attempt has claimed the key since, or if the key has expired.
+    """Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+    if another attempt has claimed the key since, or if the key has expired.
     """
     BulkChangeKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.BulkChangeKeysRequest, _dedup_pb2.BulkChangeKeysResponse]
-    """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat."""
+    """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+    fails independently of the others. Safe to repeat.
+    """
 
 @_typing.type_check_only
 class DedupServiceAsyncStub(DedupServiceStub):
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers."""
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
+    """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Claim: _aio.UnaryUnaryMultiCallable[_dedup_pb2.ClaimRequest, _dedup_pb2.ClaimResponse]  # type: ignore[assignment]
-    """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-    result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+    """Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+    owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+    lease has ended, so a stale attempt cannot claim a key.
     """
     Complete: _aio.UnaryUnaryMultiCallable[_dedup_pb2.CompleteRequest, _dedup_pb2.CompleteResponse]  # type: ignore[assignment]
-    """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-    another attempt has claimed the key since, or if the key has expired.
+    """Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+    if another attempt has claimed the key since, or if the key has expired.
     """
     BulkChangeKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.BulkChangeKeysRequest, _dedup_pb2.BulkChangeKeysResponse]  # type: ignore[assignment]
-    """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat."""
+    """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+    fails independently of the others. Safe to repeat.
+    """
 
 class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers."""
+    """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
+    Claim returns.
+    """
 
     @_abc_1.abstractmethod
     def Claim(
@@ -69,8 +81,9 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _dedup_pb2.ClaimRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.ClaimResponse, _abc.Awaitable[_dedup_pb2.ClaimResponse]]:
-        """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
-        result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
+        """Claims a key. The first attempt to claim it becomes its owner, and may repeat the claim. Other attempts get the
+        owner's fencing token and, once the key is completed, its result. Fails with FAILED_PRECONDITION if the caller's
+        lease has ended, so a stale attempt cannot claim a key.
         """
 
     @_abc_1.abstractmethod
@@ -79,8 +92,8 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _dedup_pb2.CompleteRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.CompleteResponse, _abc.Awaitable[_dedup_pb2.CompleteResponse]]:
-        """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-        another attempt has claimed the key since, or if the key has expired.
+        """Completes a key that the caller owns. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION
+        if another attempt has claimed the key since, or if the key has expired.
         """
 
     @_abc_1.abstractmethod
@@ -89,6 +102,8 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _dedup_pb2.BulkChangeKeysRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.BulkChangeKeysResponse, _abc.Awaitable[_dedup_pb2.BulkChangeKeysResponse]]:
-        """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat."""
+        """Completes and claims many keys in one call. Each request gets the outcome that Complete or Claim would return, and
+        fails independently of the others. Safe to repeat.
+        """
 
 def add_DedupServiceServicer_to_server(servicer: DedupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

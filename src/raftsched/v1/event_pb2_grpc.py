@@ -49,10 +49,10 @@ class EventServiceServicer(object):
     """
 
     def WatchEvents(self, request, context):
-        """Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-        batch follows at least every 5 seconds, empty if nothing matched.
+        """Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+        batch follows at least every 5 seconds, and is empty if nothing matched.
 
-        The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+        The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
         FEED_POSITION_LOST when the events after the reader's position are no longer kept.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -36,10 +36,10 @@ class EventServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> EventServiceAsyncStub: ...
     WatchEvents: _grpc.UnaryStreamMultiCallable[_event_pb2.WatchEventsRequest, _event_pb2.WatchEventsResponse]
-    """Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-    batch follows at least every 5 seconds, empty if nothing matched.
+    """Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+    batch follows at least every 5 seconds, and is empty if nothing matched.
 
-    The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+    The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
     FEED_POSITION_LOST when the events after the reader's position are no longer kept.
     """
 
@@ -51,10 +51,10 @@ class EventServiceAsyncStub(EventServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     WatchEvents: _aio.UnaryStreamMultiCallable[_event_pb2.WatchEventsRequest, _event_pb2.WatchEventsResponse]  # type: ignore[assignment]
-    """Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-    batch follows at least every 5 seconds, empty if nothing matched.
+    """Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+    batch follows at least every 5 seconds, and is empty if nothing matched.
 
-    The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+    The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
     FEED_POSITION_LOST when the events after the reader's position are no longer kept.
     """
 
@@ -69,10 +69,10 @@ class EventServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _event_pb2.WatchEventsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_event_pb2.WatchEventsResponse], _abc.AsyncIterator[_event_pb2.WatchEventsResponse]]:
-        """Streams events in batches. The first batch comes at once and is empty; it gives the starting position. Another
-        batch follows at least every 5 seconds, empty if nothing matched.
+        """Streams events in batches. The first batch is sent at once and is empty; it gives the starting position. Another
+        batch follows at least every 5 seconds, and is empty if nothing matched.
 
-        The stream ends with UNAVAILABLE when the node drains or loses the quorum: resume on another node. It ends with
+        The stream ends with UNAVAILABLE when the node drains or loses the quorum; resume on another node. It ends with
         FEED_POSITION_LOST when the events after the reader's position are no longer kept.
         """
 

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ExecutionServiceStub(object):
-    """An execution records the running of one occurrence of a job.
+    """An execution is the record of running one occurrence of a job, through all its attempts.
     """
 
     def __init__(self, channel):
@@ -98,7 +98,7 @@ class ExecutionServiceStub(object):
 
 
 class ExecutionServiceServicer(object):
-    """An execution records the running of one occurrence of a job.
+    """An execution is the record of running one occurrence of a job, through all its attempts.
     """
 
     def GetExecution(self, request, context):
@@ -109,8 +109,8 @@ class ExecutionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListExecutions(self, request, context):
-        """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-        repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+        """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+        matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -124,8 +124,9 @@ class ExecutionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListOccurrences(self, request, context):
-        """Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-        short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+        """Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+        may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+        executions first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -139,15 +140,16 @@ class ExecutionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RetryExecution(self, request, context):
-        """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-        with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+        """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+        with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+        Needs cluster level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RetryJob(self, request, context):
-        """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3.
+        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -162,16 +164,16 @@ class ExecutionServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListDeadLetters(self, request, context):
-        """Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-        page may be short; see SearchProgress.
+        """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+        With a filter, a page may be short; see SearchProgress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListFailureGroups(self, request, context):
-        """Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-        executions, so add up the groups of equal id over all pages.
+        """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+        executions, so add up the groups with equal ids over all pages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -264,7 +266,7 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ExecutionService(object):
-    """An execution records the running of one occurrence of a job.
+    """An execution is the record of running one occurrence of a job, through all its attempts.
     """
 
     @staticmethod

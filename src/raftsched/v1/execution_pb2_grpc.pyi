@@ -27,7 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ExecutionServiceStub:
-    """An execution records the running of one occurrence of a job."""
+    """An execution is the record of running one occurrence of a job, through all its attempts."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -36,34 +36,36 @@ class ExecutionServiceStub:
     GetExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetExecutionRequest, _execution_pb2.GetExecutionResponse]
     """Returns an execution with its newest attempts."""
     ListExecutions: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListExecutionsRequest, _execution_pb2.ListExecutionsResponse]
-    """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-    repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+    """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+    matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
     """
     ListSkippedOccurrences: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListSkippedOccurrencesRequest, _execution_pb2.ListSkippedOccurrencesResponse]
     """Lists the occurrences of one job that did not run, with the reason, oldest first."""
     ListOccurrences: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListOccurrencesRequest, _execution_pb2.ListOccurrencesResponse]
-    """Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-    short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+    """Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+    may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+    executions first.
     """
     CancelExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.CancelExecutionRequest, _execution_pb2.CancelExecutionResponse]
     """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it."""
     RetryExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]
-    """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-    with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+    """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+    with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+    Needs cluster level 3.
     """
     RetryJob: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]
-    """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
+    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
     GetResult: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
     """
     ListDeadLetters: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]
-    """Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-    page may be short; see SearchProgress.
+    """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+    With a filter, a page may be short; see SearchProgress.
     """
     ListFailureGroups: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListFailureGroupsRequest, _execution_pb2.ListFailureGroupsResponse]
-    """Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-    executions, so add up the groups of equal id over all pages.
+    """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+    executions, so add up the groups with equal ids over all pages.
     """
     ReplayDeadLetters: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ReplayDeadLettersRequest, _execution_pb2.ReplayDeadLettersResponse]
     """Starts a new execution for each dead letter. Repeating it returns the same executions."""
@@ -74,40 +76,42 @@ class ExecutionServiceStub:
 
 @_typing.type_check_only
 class ExecutionServiceAsyncStub(ExecutionServiceStub):
-    """An execution records the running of one occurrence of a job."""
+    """An execution is the record of running one occurrence of a job, through all its attempts."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetExecutionRequest, _execution_pb2.GetExecutionResponse]  # type: ignore[assignment]
     """Returns an execution with its newest attempts."""
     ListExecutions: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListExecutionsRequest, _execution_pb2.ListExecutionsResponse]  # type: ignore[assignment]
-    """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-    repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+    """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+    matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
     """
     ListSkippedOccurrences: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListSkippedOccurrencesRequest, _execution_pb2.ListSkippedOccurrencesResponse]  # type: ignore[assignment]
     """Lists the occurrences of one job that did not run, with the reason, oldest first."""
     ListOccurrences: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListOccurrencesRequest, _execution_pb2.ListOccurrencesResponse]  # type: ignore[assignment]
-    """Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-    short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+    """Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+    may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+    executions first.
     """
     CancelExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.CancelExecutionRequest, _execution_pb2.CancelExecutionResponse]  # type: ignore[assignment]
     """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it."""
     RetryExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]  # type: ignore[assignment]
-    """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-    with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+    """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+    with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+    Needs cluster level 3.
     """
     RetryJob: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]  # type: ignore[assignment]
-    """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
+    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
     GetResult: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]  # type: ignore[assignment]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
     """
     ListDeadLetters: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]  # type: ignore[assignment]
-    """Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-    page may be short; see SearchProgress.
+    """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+    With a filter, a page may be short; see SearchProgress.
     """
     ListFailureGroups: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListFailureGroupsRequest, _execution_pb2.ListFailureGroupsResponse]  # type: ignore[assignment]
-    """Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-    executions, so add up the groups of equal id over all pages.
+    """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+    executions, so add up the groups with equal ids over all pages.
     """
     ReplayDeadLetters: _aio.UnaryUnaryMultiCallable[_execution_pb2.ReplayDeadLettersRequest, _execution_pb2.ReplayDeadLettersResponse]  # type: ignore[assignment]
     """Starts a new execution for each dead letter. Repeating it returns the same executions."""
@@ -117,7 +121,7 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     """
 
 class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
-    """An execution records the running of one occurrence of a job."""
+    """An execution is the record of running one occurrence of a job, through all its attempts."""
 
     @_abc_1.abstractmethod
     def GetExecution(
@@ -133,8 +137,8 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.ListExecutionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.ListExecutionsResponse, _abc.Awaitable[_execution_pb2.ListExecutionsResponse]]:
-        """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
-        repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
+        """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). An execution that
+        matches during the whole listing appears exactly once. With a filter, a page may be short; see SearchProgress.
         """
 
     @_abc_1.abstractmethod
@@ -151,8 +155,9 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.ListOccurrencesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.ListOccurrencesResponse, _abc.Awaitable[_execution_pb2.ListOccurrencesResponse]]:
-        """Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
-        short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
+        """Lists the scheduled times of one job, newest first, each with its execution, its wait or its skip reason. A page
+        may be short or empty and still have a next_page_token, because the search for an old range must scan all newer
+        executions first.
         """
 
     @_abc_1.abstractmethod
@@ -169,8 +174,9 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.RetryExecutionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.RetryExecutionResponse, _abc.Awaitable[_execution_pb2.RetryExecutionResponse]]:
-        """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
-        with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+        """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
+        with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
+        Needs cluster level 3.
         """
 
     @_abc_1.abstractmethod
@@ -179,7 +185,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.RetryJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.RetryJobResponse, _abc.Awaitable[_execution_pb2.RetryJobResponse]]:
-        """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
+        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
 
     @_abc_1.abstractmethod
     def GetResult(
@@ -197,8 +203,8 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.ListDeadLettersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.ListDeadLettersResponse, _abc.Awaitable[_execution_pb2.ListDeadLettersResponse]]:
-        """Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
-        page may be short; see SearchProgress.
+        """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
+        With a filter, a page may be short; see SearchProgress.
         """
 
     @_abc_1.abstractmethod
@@ -207,8 +213,8 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.ListFailureGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.ListFailureGroupsResponse, _abc.Awaitable[_execution_pb2.ListFailureGroupsResponse]]:
-        """Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
-        executions, so add up the groups of equal id over all pages.
+        """Counts failed executions by their kind of error, starting with the newest. Each page covers a different range of
+        executions, so add up the groups with equal ids over all pages.
         """
 
     @_abc_1.abstractmethod

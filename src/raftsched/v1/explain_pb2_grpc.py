@@ -45,8 +45,8 @@ class ExplainServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Explain(self, request, context):
-        """Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-        quorum answers from its own state, unless the read is linearizable.
+        """Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+        without a quorum responds from its local state, unless the read is linearizable.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -32,16 +32,16 @@ class ExplainServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> ExplainServiceAsyncStub: ...
     Explain: _grpc.UnaryUnaryMultiCallable[_explain_pb2.ExplainRequest, _explain_pb2.ExplainResponse]
-    """Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-    quorum answers from its own state, unless the read is linearizable.
+    """Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+    without a quorum responds from its local state, unless the read is linearizable.
     """
 
 @_typing.type_check_only
 class ExplainServiceAsyncStub(ExplainServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Explain: _aio.UnaryUnaryMultiCallable[_explain_pb2.ExplainRequest, _explain_pb2.ExplainResponse]  # type: ignore[assignment]
-    """Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-    quorum answers from its own state, unless the read is linearizable.
+    """Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+    without a quorum responds from its local state, unless the read is linearizable.
     """
 
 class ExplainServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -51,8 +51,8 @@ class ExplainServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _explain_pb2.ExplainRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_explain_pb2.ExplainResponse, _abc.Awaitable[_explain_pb2.ExplainResponse]]:
-        """Says why a job, an execution or a queue does not run, or did not, and what would change that. A node without a
-        quorum answers from its own state, unless the read is linearizable.
+        """Explains why a job, an execution or a queue is not running or did not run, and what would change that. A node
+        without a quorum responds from its local state, unless the read is linearizable.
         """
 
 def add_ExplainServiceServicer_to_server(servicer: ExplainServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ForecastServiceStub(object):
-    """Looks ahead, and changes nothing.
+    """Predicts load and the effects of schedules. No call changes anything.
     """
 
     def __init__(self, channel):
@@ -53,7 +53,7 @@ class ForecastServiceStub(object):
 
 
 class ForecastServiceServicer(object):
-    """Looks ahead, and changes nothing.
+    """Predicts load and the effects of schedules. No call changes anything.
     """
 
     def GetLoad(self, request, context):
@@ -64,8 +64,9 @@ class ForecastServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListClockChanges(self, request, context):
-        """Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-        a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+        """Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+        covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+        empty and still have a next_page_token.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -105,7 +106,7 @@ def add_ForecastServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ForecastService(object):
-    """Looks ahead, and changes nothing.
+    """Predicts load and the effects of schedules. No call changes anything.
     """
 
     @staticmethod

@@ -27,7 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ForecastServiceStub:
-    """Looks ahead, and changes nothing."""
+    """Predicts load and the effects of schedules. No call changes anything."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -36,28 +36,30 @@ class ForecastServiceStub:
     GetLoad: _grpc.UnaryUnaryMultiCallable[_forecast_pb2.GetLoadRequest, _forecast_pb2.GetLoadResponse]
     """Returns the present backlog, and the number of runs that come due in each coming minute."""
     ListClockChanges: _grpc.UnaryUnaryMultiCallable[_forecast_pb2.ListClockChangesRequest, _forecast_pb2.ListClockChangesResponse]
-    """Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-    a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+    """Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+    covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+    empty and still have a next_page_token.
     """
     CompareSchedules: _grpc.UnaryUnaryMultiCallable[_forecast_pb2.CompareSchedulesRequest, _forecast_pb2.CompareSchedulesResponse]
     """Shows the ticks that a change of schedule would keep, remove and add."""
 
 @_typing.type_check_only
 class ForecastServiceAsyncStub(ForecastServiceStub):
-    """Looks ahead, and changes nothing."""
+    """Predicts load and the effects of schedules. No call changes anything."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetLoad: _aio.UnaryUnaryMultiCallable[_forecast_pb2.GetLoadRequest, _forecast_pb2.GetLoadResponse]  # type: ignore[assignment]
     """Returns the present backlog, and the number of runs that come due in each coming minute."""
     ListClockChanges: _aio.UnaryUnaryMultiCallable[_forecast_pb2.ListClockChangesRequest, _forecast_pb2.ListClockChangesResponse]  # type: ignore[assignment]
-    """Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-    a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+    """Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+    covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+    empty and still have a next_page_token.
     """
     CompareSchedules: _aio.UnaryUnaryMultiCallable[_forecast_pb2.CompareSchedulesRequest, _forecast_pb2.CompareSchedulesResponse]  # type: ignore[assignment]
     """Shows the ticks that a change of schedule would keep, remove and add."""
 
 class ForecastServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Looks ahead, and changes nothing."""
+    """Predicts load and the effects of schedules. No call changes anything."""
 
     @_abc_1.abstractmethod
     def GetLoad(
@@ -73,8 +75,9 @@ class ForecastServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _forecast_pb2.ListClockChangesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_forecast_pb2.ListClockChangesResponse, _abc.Awaitable[_forecast_pb2.ListClockChangesResponse]]:
-        """Lists the coming clock changes in the time zones of all cron schedules. Each page covers some of the schedules, so
-        a change may come again on a later page with other schedules. A page may be empty and have a next_page_token.
+        """Lists the coming clock changes, such as daylight saving time, in the time zones of all cron schedules. Each page
+        covers some of the schedules, so a change may appear again on a later page with other schedules. A page may be
+        empty and still have a next_page_token.
         """
 
     @_abc_1.abstractmethod

@@ -28,9 +28,9 @@ if _version_not_supported:
 class JobServiceStub(object):
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     def __init__(self, channel):
@@ -109,9 +109,9 @@ class JobServiceStub(object):
 class JobServiceServicer(object):
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     def CreateJob(self, request, context):
@@ -129,8 +129,8 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def BulkCreateJobs(self, request, context):
-        """Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-        fails and is repeated as if it had come alone.
+        """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+        and is deduplicated as if it had been sent alone.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -151,7 +151,7 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CancelJob(self, request, context):
-        """Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless.
+        """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -165,8 +165,8 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PauseJob(self, request, context):
-        """Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-        old note.
+        """Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+        the old note.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -181,7 +181,7 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def TriggerJob(self, request, context):
-        """Runs a job now, beside its schedule, under its overlap policy.
+        """Runs a job now, outside its schedule. The job's overlap policy applies.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -195,7 +195,7 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteJob(self, request, context):
-        """Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running.
+        """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -287,9 +287,9 @@ def add_JobServiceServicer_to_server(servicer, server):
 class JobService(object):
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     @staticmethod

@@ -29,9 +29,9 @@ GRPC_VERSION: str
 class JobServiceStub:
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     @_typing.overload
@@ -43,31 +43,31 @@ class JobServiceStub:
     BatchCreateJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.BatchCreateJobsRequest, _job_pb2.BatchCreateJobsResponse]
     """Registers up to 10,000 jobs, all or none."""
     BulkCreateJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]
-    """Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-    fails and is repeated as if it had come alone.
+    """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+    and is deduplicated as if it had been sent alone.
     """
     GetJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]
     """Returns a job, by id or by name."""
     ListJobs: _grpc.UnaryUnaryMultiCallable[_job_pb2.ListJobsRequest, _job_pb2.ListJobsResponse]
     """Lists the jobs that match a filter. A page may be short; see SearchProgress."""
     CancelJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]
-    """Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless."""
+    """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
     UpdateJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]
-    """Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-    old note.
+    """Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+    the old note.
     """
     ResumeJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.ResumeJobRequest, _job_pb2.ResumeJobResponse]
     """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
     Fails with FAILED_PRECONDITION for a job that will not run again.
     """
     TriggerJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.TriggerJobRequest, _job_pb2.TriggerJobResponse]
-    """Runs a job now, beside its schedule, under its overlap policy."""
+    """Runs a job now, outside its schedule. The job's overlap policy applies."""
     RescheduleJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.RescheduleJobRequest, _job_pb2.RescheduleJobResponse]
     """Moves a one-off that has not fired to another time."""
     DeleteJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.DeleteJobRequest, _job_pb2.DeleteJobResponse]
-    """Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running."""
+    """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
     PreviewSchedule: _grpc.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]
     """Returns the times at which a job would run, without registering it."""
 
@@ -75,9 +75,9 @@ class JobServiceStub:
 class JobServiceAsyncStub(JobServiceStub):
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -86,40 +86,40 @@ class JobServiceAsyncStub(JobServiceStub):
     BatchCreateJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.BatchCreateJobsRequest, _job_pb2.BatchCreateJobsResponse]  # type: ignore[assignment]
     """Registers up to 10,000 jobs, all or none."""
     BulkCreateJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.BulkCreateJobsRequest, _job_pb2.BulkCreateJobsResponse]  # type: ignore[assignment]
-    """Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-    fails and is repeated as if it had come alone.
+    """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+    and is deduplicated as if it had been sent alone.
     """
     GetJob: _aio.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]  # type: ignore[assignment]
     """Returns a job, by id or by name."""
     ListJobs: _aio.UnaryUnaryMultiCallable[_job_pb2.ListJobsRequest, _job_pb2.ListJobsResponse]  # type: ignore[assignment]
     """Lists the jobs that match a filter. A page may be short; see SearchProgress."""
     CancelJob: _aio.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]  # type: ignore[assignment]
-    """Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless."""
+    """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
     UpdateJob: _aio.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]  # type: ignore[assignment]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _aio.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]  # type: ignore[assignment]
-    """Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-    old note.
+    """Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+    the old note.
     """
     ResumeJob: _aio.UnaryUnaryMultiCallable[_job_pb2.ResumeJobRequest, _job_pb2.ResumeJobResponse]  # type: ignore[assignment]
     """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
     Fails with FAILED_PRECONDITION for a job that will not run again.
     """
     TriggerJob: _aio.UnaryUnaryMultiCallable[_job_pb2.TriggerJobRequest, _job_pb2.TriggerJobResponse]  # type: ignore[assignment]
-    """Runs a job now, beside its schedule, under its overlap policy."""
+    """Runs a job now, outside its schedule. The job's overlap policy applies."""
     RescheduleJob: _aio.UnaryUnaryMultiCallable[_job_pb2.RescheduleJobRequest, _job_pb2.RescheduleJobResponse]  # type: ignore[assignment]
     """Moves a one-off that has not fired to another time."""
     DeleteJob: _aio.UnaryUnaryMultiCallable[_job_pb2.DeleteJobRequest, _job_pb2.DeleteJobResponse]  # type: ignore[assignment]
-    """Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running."""
+    """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
     PreviewSchedule: _aio.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]  # type: ignore[assignment]
     """Returns the times at which a job would run, without registering it."""
 
 class JobServiceServicer(metaclass=_abc_1.ABCMeta):
     """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For invalid input,
     google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
-    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
+    DISKS_NEARLY_FULL affects only calls that add work, and persists until disk space is freed.
     """
 
     @_abc_1.abstractmethod
@@ -144,8 +144,8 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.BulkCreateJobsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.BulkCreateJobsResponse, _abc.Awaitable[_job_pb2.BulkCreateJobsResponse]]:
-        """Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
-        fails and is repeated as if it had come alone.
+        """Carries up to 1,000 CreateJob calls in one message, to save the overhead of each call. Each create succeeds, fails
+        and is deduplicated as if it had been sent alone.
         """
 
     @_abc_1.abstractmethod
@@ -170,7 +170,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.CancelJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.CancelJobResponse, _abc.Awaitable[_job_pb2.CancelJobResponse]]:
-        """Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless."""
+        """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
 
     @_abc_1.abstractmethod
     def UpdateJob(
@@ -186,8 +186,8 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.PauseJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.PauseJobResponse, _abc.Awaitable[_job_pb2.PauseJobResponse]]:
-        """Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
-        old note.
+        """Stops a job from firing until it is resumed. Executions in progress continue. Safe to repeat; a new note replaces
+        the old note.
         """
 
     @_abc_1.abstractmethod
@@ -206,7 +206,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.TriggerJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.TriggerJobResponse, _abc.Awaitable[_job_pb2.TriggerJobResponse]]:
-        """Runs a job now, beside its schedule, under its overlap policy."""
+        """Runs a job now, outside its schedule. The job's overlap policy applies."""
 
     @_abc_1.abstractmethod
     def RescheduleJob(
@@ -222,7 +222,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.DeleteJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.DeleteJobResponse, _abc.Awaitable[_job_pb2.DeleteJobResponse]]:
-        """Removes a job with its history. FAILED_PRECONDITION while an execution of it is leased or running."""
+        """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
 
     @_abc_1.abstractmethod
     def PreviewSchedule(

@@ -28,7 +28,7 @@ if _version_not_supported:
 class LimitServiceStub(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     def __init__(self, channel):
@@ -57,12 +57,12 @@ class LimitServiceStub(object):
 class LimitServiceServicer(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     def PutLimit(self, request, context):
-        """Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-        and a rate's allowance is not refilled.
+        """Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+        leases stay, and a rate limit's token bucket is not refilled.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -111,7 +111,7 @@ def add_LimitServiceServicer_to_server(servicer, server):
 class LimitService(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     @staticmethod

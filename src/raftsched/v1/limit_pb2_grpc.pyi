@@ -29,7 +29,7 @@ GRPC_VERSION: str
 class LimitServiceStub:
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     @_typing.overload
@@ -37,8 +37,8 @@ class LimitServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> LimitServiceAsyncStub: ...
     PutLimit: _grpc.UnaryUnaryMultiCallable[_limit_pb2.PutLimitRequest, _limit_pb2.PutLimitResponse]
-    """Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-    and a rate's allowance is not refilled.
+    """Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+    leases stay, and a rate limit's token bucket is not refilled.
     """
     ListLimits: _grpc.UnaryUnaryMultiCallable[_limit_pb2.ListLimitsRequest, _limit_pb2.ListLimitsResponse]
     """Lists limits by scope and name, each with its current number of leases."""
@@ -49,13 +49,13 @@ class LimitServiceStub:
 class LimitServiceAsyncStub(LimitServiceStub):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutLimit: _aio.UnaryUnaryMultiCallable[_limit_pb2.PutLimitRequest, _limit_pb2.PutLimitResponse]  # type: ignore[assignment]
-    """Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-    and a rate's allowance is not refilled.
+    """Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+    leases stay, and a rate limit's token bucket is not refilled.
     """
     ListLimits: _aio.UnaryUnaryMultiCallable[_limit_pb2.ListLimitsRequest, _limit_pb2.ListLimitsResponse]  # type: ignore[assignment]
     """Lists limits by scope and name, each with its current number of leases."""
@@ -65,7 +65,7 @@ class LimitServiceAsyncStub(LimitServiceStub):
 class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
-    Executions that must wait hold up no others.
+    Throttled executions do not block other executions.
     """
 
     @_abc_1.abstractmethod
@@ -74,8 +74,8 @@ class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _limit_pb2.PutLimitRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_limit_pb2.PutLimitResponse, _abc.Awaitable[_limit_pb2.PutLimitResponse]]:
-        """Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
-        and a rate's allowance is not refilled.
+        """Creates or replaces a limit, which applies from the next lease on. Repeating the call changes nothing: existing
+        leases stay, and a rate limit's token bucket is not refilled.
         """
 
     @_abc_1.abstractmethod

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class QueueServiceStub(object):
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     def __init__(self, channel):
@@ -74,8 +74,8 @@ class QueueServiceStub(object):
 
 
 class QueueServiceServicer(object):
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     def ListQueues(self, request, context):
@@ -86,29 +86,30 @@ class QueueServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetQueue(self, request, context):
-        """Fails with NOT_FOUND if nothing names the queue.
+        """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetQueueHistory(self, request, context):
-        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0.
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+        0.3.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetQueueOutlook(self, request, context):
-        """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0.
+        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PauseQueue(self, request, context):
-        """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-        the old note. Fails with NOT_FOUND if nothing names the queue.
+        """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+        replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -175,8 +176,8 @@ def add_QueueServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class QueueService(object):
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     @staticmethod

@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class QueueServiceStub:
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     @_typing.overload
@@ -38,14 +38,16 @@ class QueueServiceStub:
     ListQueues: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListQueuesRequest, _queue_pb2.ListQueuesResponse]
     """Lists queues in order of name. A page may be short or empty and still have a next_page_token."""
     GetQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]
-    """Fails with NOT_FOUND if nothing names the queue."""
+    """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue."""
     GetQueueHistory: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]
-    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+    0.3.0.
+    """
     GetQueueOutlook: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]
-    """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
+    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
     PauseQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]
-    """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-    the old note. Fails with NOT_FOUND if nothing names the queue.
+    """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+    replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
     """
     ResumeQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ResumeQueueRequest, _queue_pb2.ResumeQueueResponse]
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
@@ -54,22 +56,24 @@ class QueueServiceStub:
 
 @_typing.type_check_only
 class QueueServiceAsyncStub(QueueServiceStub):
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListQueues: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListQueuesRequest, _queue_pb2.ListQueuesResponse]  # type: ignore[assignment]
     """Lists queues in order of name. A page may be short or empty and still have a next_page_token."""
     GetQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]  # type: ignore[assignment]
-    """Fails with NOT_FOUND if nothing names the queue."""
+    """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue."""
     GetQueueHistory: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]  # type: ignore[assignment]
-    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+    0.3.0.
+    """
     GetQueueOutlook: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]  # type: ignore[assignment]
-    """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
+    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
     PauseQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]  # type: ignore[assignment]
-    """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-    the old note. Fails with NOT_FOUND if nothing names the queue.
+    """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+    replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
     """
     ResumeQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.ResumeQueueRequest, _queue_pb2.ResumeQueueResponse]  # type: ignore[assignment]
     """Lets workers lease from a queue again. A queue that is not paused stays as it is."""
@@ -77,8 +81,8 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
-    """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
-    while a job, an execution, a limit, a pause or a worker names it.
+    """A queue holds ready executions until a worker leases them. Queues are shared by all namespaces. A queue exists while
+    a job, an execution, a limit, a pause or a worker refers to it.
     """
 
     @_abc_1.abstractmethod
@@ -95,7 +99,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueResponse, _abc.Awaitable[_queue_pb2.GetQueueResponse]]:
-        """Fails with NOT_FOUND if nothing names the queue."""
+        """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue."""
 
     @_abc_1.abstractmethod
     def GetQueueHistory(
@@ -103,7 +107,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetQueueHistoryRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueHistoryResponse, _abc.Awaitable[_queue_pb2.GetQueueHistoryResponse]]:
-        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
+        0.3.0.
+        """
 
     @_abc_1.abstractmethod
     def GetQueueOutlook(
@@ -111,7 +117,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetQueueOutlookRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueOutlookResponse, _abc.Awaitable[_queue_pb2.GetQueueOutlookResponse]]:
-        """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
+        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
 
     @_abc_1.abstractmethod
     def PauseQueue(
@@ -119,8 +125,8 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.PauseQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.PauseQueueResponse, _abc.Awaitable[_queue_pb2.PauseQueueResponse]]:
-        """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
-        the old note. Fails with NOT_FOUND if nothing names the queue.
+        """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
+        replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
         """
 
     @_abc_1.abstractmethod

@@ -26,10 +26,10 @@ if _version_not_supported:
 
 
 class WorkerServiceStub(object):
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     def __init__(self, channel):
@@ -46,10 +46,10 @@ class WorkerServiceStub(object):
 
 
 class WorkerServiceServicer(object):
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     def Connect(self, request_iterator, context):
@@ -75,10 +75,10 @@ def add_WorkerServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class WorkerService(object):
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     @staticmethod

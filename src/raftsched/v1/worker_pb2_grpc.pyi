@@ -27,10 +27,10 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class WorkerServiceStub:
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     @_typing.overload
@@ -41,20 +41,20 @@ class WorkerServiceStub:
 
 @_typing.type_check_only
 class WorkerServiceAsyncStub(WorkerServiceStub):
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Connect: _aio.StreamStreamMultiCallable[_worker_pb2.WorkerMessage, _worker_pb2.ServerMessage]  # type: ignore[assignment]
 
 class WorkerServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
-    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
-    session alive when a node fails.
+    """Workers lease executions and report their outcomes over this service; see docs/worker-protocol.md. A worker process
+    opens one stream to every node that it can reach, all in one session. It divides its credit, the number of executions
+    that it is willing to receive, among the streams. Leases belong to the session, not to a stream, so the worker may
+    acknowledge through any node. A single stream works too; further streams keep the session alive when a node fails.
     """
 
     @_abc_1.abstractmethod

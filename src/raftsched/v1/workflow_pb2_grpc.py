@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class WorkflowServiceStub(object):
-    """Workflows: jobs that depend on each other, created in one step.
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically.
     """
 
     def __init__(self, channel):
@@ -88,12 +88,12 @@ class WorkflowServiceStub(object):
 
 
 class WorkflowServiceServicer(object):
-    """Workflows: jobs that depend on each other, created in one step.
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically.
     """
 
     def CreateWorkflow(self, request, context):
-        """Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-        ErrorInfo's metadata.
+        """Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+        metadata show the offending path.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -116,7 +116,7 @@ class WorkflowServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetWorkflowRun(self, request, context):
-        """Returns the graph, with each step's state in the run for one tick.
+        """Returns the dependency graph, with each step's state in the run for one tick.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -130,7 +130,7 @@ class WorkflowServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PauseWorkflow(self, request, context):
-        """Pauses every step that is still to run. Executions under way go on.
+        """Pauses every step that is still to run. Executions in progress continue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -144,7 +144,8 @@ class WorkflowServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CancelWorkflow(self, request, context):
-        """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop.
+        """Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+        notified to stop them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -158,8 +159,8 @@ class WorkflowServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def TriggerWorkflow(self, request, context):
-        """Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-        come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+        """Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+        fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -227,7 +228,7 @@ def add_WorkflowServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class WorkflowService(object):
-    """Workflows: jobs that depend on each other, created in one step.
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically.
     """
 
     @staticmethod

@@ -27,15 +27,15 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class WorkflowServiceStub:
-    """Workflows: jobs that depend on each other, created in one step."""
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> WorkflowServiceAsyncStub: ...
     CreateWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.CreateWorkflowRequest, _workflow_pb2.CreateWorkflowResponse]
-    """Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-    ErrorInfo's metadata.
+    """Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+    metadata show the offending path.
     """
     GetWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]
     """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
@@ -45,30 +45,32 @@ class WorkflowServiceStub:
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
     GetWorkflowRun: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRunRequest, _workflow_pb2.GetWorkflowRunResponse]
-    """Returns the graph, with each step's state in the run for one tick."""
+    """Returns the dependency graph, with each step's state in the run for one tick."""
     ListWorkflowRuns: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowRunsRequest, _workflow_pb2.ListWorkflowRunsResponse]
     """Lists a workflow's runs, newest first. The pages of a large workflow are short."""
     PauseWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.PauseWorkflowRequest, _workflow_pb2.PauseWorkflowResponse]
-    """Pauses every step that is still to run. Executions under way go on."""
+    """Pauses every step that is still to run. Executions in progress continue."""
     ResumeWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ResumeWorkflowRequest, _workflow_pb2.ResumeWorkflowResponse]
     """Resumes every paused step."""
     CancelWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.CancelWorkflowRequest, _workflow_pb2.CancelWorkflowResponse]
-    """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
+    """Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+    notified to stop them.
+    """
     DeleteWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.DeleteWorkflowRequest, _workflow_pb2.DeleteWorkflowResponse]
     """Cancels a workflow, and removes its jobs with their history."""
     TriggerWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.TriggerWorkflowRequest, _workflow_pb2.TriggerWorkflowResponse]
-    """Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-    come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+    """Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+    fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
     """
 
 @_typing.type_check_only
 class WorkflowServiceAsyncStub(WorkflowServiceStub):
-    """Workflows: jobs that depend on each other, created in one step."""
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.CreateWorkflowRequest, _workflow_pb2.CreateWorkflowResponse]  # type: ignore[assignment]
-    """Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-    ErrorInfo's metadata.
+    """Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+    metadata show the offending path.
     """
     GetWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]  # type: ignore[assignment]
     """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
@@ -78,24 +80,26 @@ class WorkflowServiceAsyncStub(WorkflowServiceStub):
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
     GetWorkflowRun: _aio.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRunRequest, _workflow_pb2.GetWorkflowRunResponse]  # type: ignore[assignment]
-    """Returns the graph, with each step's state in the run for one tick."""
+    """Returns the dependency graph, with each step's state in the run for one tick."""
     ListWorkflowRuns: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowRunsRequest, _workflow_pb2.ListWorkflowRunsResponse]  # type: ignore[assignment]
     """Lists a workflow's runs, newest first. The pages of a large workflow are short."""
     PauseWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.PauseWorkflowRequest, _workflow_pb2.PauseWorkflowResponse]  # type: ignore[assignment]
-    """Pauses every step that is still to run. Executions under way go on."""
+    """Pauses every step that is still to run. Executions in progress continue."""
     ResumeWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ResumeWorkflowRequest, _workflow_pb2.ResumeWorkflowResponse]  # type: ignore[assignment]
     """Resumes every paused step."""
     CancelWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.CancelWorkflowRequest, _workflow_pb2.CancelWorkflowResponse]  # type: ignore[assignment]
-    """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
+    """Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+    notified to stop them.
+    """
     DeleteWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.DeleteWorkflowRequest, _workflow_pb2.DeleteWorkflowResponse]  # type: ignore[assignment]
     """Cancels a workflow, and removes its jobs with their history."""
     TriggerWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.TriggerWorkflowRequest, _workflow_pb2.TriggerWorkflowResponse]  # type: ignore[assignment]
-    """Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-    come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+    """Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+    fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
     """
 
 class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Workflows: jobs that depend on each other, created in one step."""
+    """A workflow is a graph of dependent jobs, called steps, that are created atomically."""
 
     @_abc_1.abstractmethod
     def CreateWorkflow(
@@ -103,8 +107,8 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.CreateWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.CreateWorkflowResponse, _abc.Awaitable[_workflow_pb2.CreateWorkflowResponse]]:
-        """Registers all jobs or none. A cycle or an unknown name is refused with the path that shows it, which is also in the
-        ErrorInfo's metadata.
+        """Registers all jobs or none. A cycle or an unknown step name is refused. The error's message and its ErrorInfo
+        metadata show the offending path.
         """
 
     @_abc_1.abstractmethod
@@ -132,7 +136,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.GetWorkflowRunRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.GetWorkflowRunResponse, _abc.Awaitable[_workflow_pb2.GetWorkflowRunResponse]]:
-        """Returns the graph, with each step's state in the run for one tick."""
+        """Returns the dependency graph, with each step's state in the run for one tick."""
 
     @_abc_1.abstractmethod
     def ListWorkflowRuns(
@@ -148,7 +152,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.PauseWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.PauseWorkflowResponse, _abc.Awaitable[_workflow_pb2.PauseWorkflowResponse]]:
-        """Pauses every step that is still to run. Executions under way go on."""
+        """Pauses every step that is still to run. Executions in progress continue."""
 
     @_abc_1.abstractmethod
     def ResumeWorkflow(
@@ -164,7 +168,9 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.CancelWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.CancelWorkflowResponse, _abc.Awaitable[_workflow_pb2.CancelWorkflowResponse]]:
-        """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
+        """Cancels every step and its unfinished executions. Running handlers lose their leases, and their workers are
+        notified to stop them.
+        """
 
     @_abc_1.abstractmethod
     def DeleteWorkflow(
@@ -180,8 +186,8 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.TriggerWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.TriggerWorkflowResponse, _abc.Awaitable[_workflow_pb2.TriggerWorkflowResponse]]:
-        """Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
-        come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+        """Starts a run of a recurring workflow now, outside its schedule. In a one-off workflow, the roots that have not
+        fired come due now. Fails with FAILED_PRECONDITION if the workflow is paused or has no root to start.
         """
 
 def add_WorkflowServiceServicer_to_server(servicer: WorkflowServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
