@@ -39,10 +39,10 @@ class _Replay:
 
 
 class BulkLoop:
-    """Advances the running bulk actions round-robin. The engine calls `step` at least once a second while this node
-    leads.
+    """Advances the running bulk actions round-robin.
 
-    Replays create new work, so they wait while `refusal_of_work` returns an error, such as for nearly full disks.
+    The engine calls `step` at least once a second while this node leads. Replays create new work, so they wait while
+    `refusal_of_work` returns an error, such as for nearly full disks.
     """
 
     def __init__(

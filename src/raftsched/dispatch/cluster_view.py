@@ -54,9 +54,7 @@ class DiskView:
 
 @dataclass(frozen=True, slots=True)
 class LevelView:
-    """The level (the replicated version of behaviour and formats) of this node's state, and the highest that it
-    supports.
-    """
+    """The state's level (its version of behaviour and formats), and the highest that this node supports."""
 
     current: int = levels.HIGHEST
     highest: int = levels.HIGHEST

@@ -106,8 +106,9 @@ class _WorkerGroup:
 
 
 class LeaseLoop:
-    """Proposes Leases for this node's streams. Worker streams post their calls to the core thread, which owns all
-    state.
+    """Proposes Leases for this node's streams.
+
+    Only the core thread uses it, and the worker streams post their calls to that thread.
 
     Invariant: each stream has at most one Lease in flight. Credit that arrives meanwhile goes into the next one.
     """
@@ -216,9 +217,7 @@ class LeaseLoop:
         return min(waits_s, default=None)
 
     def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
-        """Returns a function that proposes a Lease of one execution, for head_start.py; None if no stream could take
-        it.
-        """
+        """Returns a function that proposes a Lease of one execution, or None if no stream could take it."""
         if self._machine.has_suspects():
             # A session may be reserved for a suspect, even one of another queue, and must then get no other work.
             return None
@@ -228,9 +227,7 @@ class LeaseLoop:
         return None
 
     def _awake_queues(self) -> list[str]:
-        """Updates and returns `_awake`: adds the queues that became non-empty, and drops those without work
-        or credit.
-        """
+        """Returns `_awake`, after adding the newly non-empty queues and dropping those without work or credit."""
         for queue in self._machine.take_filled_queues():
             for worker_group in self._worker_groups.get(queue, {}).values():
                 worker_group.ask_from_s = None
@@ -350,9 +347,7 @@ class LeaseLoop:
         return max(refill_s, worker_group.refill_not_before_s - self._clock.monotonic())
 
     def _note_asked(self, stream: _Stream, limit: int) -> None:
-        """Records the limit of the stream's Lease in flight, in the stream and its groups. 0 means that none is in
-        flight.
-        """
+        """Records the limit of the stream's Lease in flight (0: none), in the stream and in its groups."""
         for worker_group in stream.worker_groups:
             worker_group.asked += limit - stream.asked
         stream.asked = limit

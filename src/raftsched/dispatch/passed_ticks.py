@@ -57,19 +57,17 @@ class PassedTicks:
         # The schedules for which `jump` has needed a count since `begin_step` last cleared this set.
         self._asked: set[int] = set()
         # The number of candidate times examined in this step, which the tick loop charges to its budget.
-        self.looks = 0
+        self.candidates = 0
         # By schedule id: the time up to which it has been counted. The ticks still missing up to then are all
         # replicated.
         self._few_until_ms: dict[int, int] = {}
 
     def begin_step(self, *, has_asked_for_all: bool = True) -> None:
-        """Drops the counts that were not asked for in the last step, unless that step ended before reaching all
-        schedules.
-        """
+        """Drops the counts that the last step did not ask for, unless it ended before reaching all schedules."""
         if has_asked_for_all:
             self._counts = {number: count for number, count in self._counts.items() if number in self._asked}
             self._asked = set()
-        self.looks = 0
+        self.candidates = 0
 
     def jump(
         self, schedule_id: int, schedule: CronSchedule, after_ms: int, now_ms: int, zones: ZoneData
@@ -94,7 +92,7 @@ class PassedTicks:
             count = self._counts[schedule_id] = _Count(after_ms, now_ms, schedule, search, iter(search))
         looks_before = count.search.looks
         is_done = _count_some(count)
-        self.looks += count.search.looks - looks_before
+        self.candidates += count.search.looks - looks_before
         if not is_done:
             return None
         del self._counts[schedule_id]

@@ -32,10 +32,10 @@ def assign_shards(owners: Sequence[int], credits_by_node: Mapping[int, int]) -> 
 
 
 def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mapping[int, int]) -> bool:
-    """Whether to propose `wanted`: an owner is dead or is to lose all its shards, or an eighth of the shards would
-    move.
+    """Whether the assignment `wanted` differs enough from `owners` to be proposed.
 
-    Credits change constantly, and following every change would cost more than the better balance gains.
+    It does if an owner is dead or is to lose all its shards, or if an eighth of the shards would move. Credits change
+    constantly, and following every change would cost more than the better balance gains.
     """
     # Such an owner is dead or draining, so its shards would not be fired.
     if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):

@@ -41,9 +41,7 @@ FORGET_SEARCH_AFTER_S = 3_600.0
 
 
 class ScheduleNeed(Protocol):
-    """A schedule whose tick table is running out or is outdated; see the class of this name in
-    state/memory/ticks.py.
-    """
+    """A schedule whose tick table is running out or is outdated; see state/memory/ticks.py."""
 
     @property
     def schedule_id(self) -> int: ...
@@ -123,7 +121,7 @@ class TickLoop:
             self._on_result()
 
     def _is_spent(self) -> bool:
-        return self._candidates + self._passed.looks >= CANDIDATES_PER_STEP
+        return self._candidates + self._passed.candidates >= CANDIDATES_PER_STEP
 
     def _try(self, need: ScheduleNeed, now_ms: int) -> None:
         try:

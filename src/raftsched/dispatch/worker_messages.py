@@ -1,9 +1,10 @@
-"""Validates the messages of a worker stream, and converts them into commands, for worker_stream.py.
+"""Converts between the messages of a worker stream and the state machine's commands and results.
 
-Each command is returned with its number of operations: the size by which commands are batched into log entries. A large
-message becomes several commands.
+worker_stream.py uses it to validate a worker's messages, and to encode leases. Each command is returned with its number
+of operations: the size by which commands are batched into log entries. A large message becomes several commands.
 """
 
+import itertools
 from collections.abc import Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
@@ -19,6 +20,7 @@ from raftsched.model.limits import (
     RESULT_MAX_BYTES,
 )
 from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
+from raftsched.state.results import Leased
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
@@ -36,6 +38,35 @@ MAX_FAILED_BLOCKS = 50
 # The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
+
+
+def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
+    """Returns the message for a lease. Columns that would hold only default values stay empty; see worker.proto."""
+    batch = worker_pb2.LeaseBatch(
+        token=leased.token,
+        execution_ids=leased.executions,
+        job_ids=leased.jobs,
+        scheduled_for_ms=leased.scheduled_for_ms,
+        payloads=leased.payloads,
+        traces=leased.traces,
+    )
+    kinds = [*map(leased.kinds.__getitem__, leased.profiles)]
+    index_of = dict(zip(dict.fromkeys(kinds), itertools.count(), strict=False))
+    batch.MergeFromString(b"".join(index_of))
+    if len(index_of) > 1:
+        batch.kind_indexes.extend(map(index_of.__getitem__, kinds))
+    if leased.attempts.count(1) < len(leased.attempts):
+        batch.attempts.extend(leased.attempts)
+    for execution, upstreams in leased.upstreams:
+        listed = batch.upstreams.add(execution_id=execution)
+        for upstream in upstreams:
+            add = listed.executions.add if upstream.execution else listed.others.add
+            add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
+    for execution, row in leased.progress.items():
+        batch.progress[execution].CopyFrom(
+            worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
+        )
+    return batch
 
 
 def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
@@ -121,9 +152,7 @@ def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.C
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
-    """Returns a Fail that groups similar failures into blocks; None for unusual or invalid ones, which need
-    `fail_command`.
-    """
+    """Returns a Fail with similar failures grouped into blocks, or None if they are unusual or invalid."""
     kinds: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
         kind = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]

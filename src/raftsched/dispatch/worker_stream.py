@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from typing import ParamSpec, Protocol
 
 from raftsched.dispatch.failure_log import FailureLog
-from raftsched.dispatch.lease_encoding import lease_batch
 from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     fail_commands,
+    lease_batch,
     note_commands,
     release_command,
     renew_command,
@@ -291,9 +291,7 @@ class WorkerStream:
             raise ProtocolViolation("the message is empty or of a kind this node does not know", field="message")
 
     def written(self) -> None:
-        """Records that a message from `send_queue` was written, and passes on deferred credit once the
-        queue is short.
-        """
+        """Records that a message was written, and passes on deferred credit once the send queue is short."""
         self._written_s = asyncio.get_running_loop().time()
         if self._deferred_credit and self.send_queue.qsize() <= MAX_UNREAD:
             self._credit(self._deferred_credit)

@@ -210,9 +210,7 @@ class DetachedView:
 
 
 def unusable(directory: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
-    """Converts an LMDB error into OSError if the operating system refused a read or write, and else into
-    StoreCorrupt.
-    """
+    """Converts an LMDB error into OSError if the system refused a read or write, else into StoreCorrupt."""
     if type(error) not in _SYSTEM_ERRORS:
         return StoreCorrupt(f"{directory}: {error}")
     # The message includes the free space, because a partial write to a full disk is reported as "Input/output error".
@@ -346,11 +344,10 @@ class Store:
         return DetachedView(view, stack.close, lambda: self._replacing or self._closed)
 
     def copy_to(self, path: Path) -> meta_rows.StateRow:
-        """Writes a compacted, synced copy of the latest commit to a new file, and returns its state row. Any thread may
-        call it.
+        """Writes a compacted, synced copy of the latest commit to a new file, and returns its state row.
 
-        Raises OSError, also in advance if the disk lacks space for the copy. The store cannot reuse pages during a
-        copy, so it would soon run out of space too.
+        Any thread may call it. Raises OSError, also in advance if the disk lacks space for the copy. The store cannot
+        reuse pages during a copy, so it would soon run out of space too.
         """
         with self.read() as view:
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free
@@ -385,11 +382,10 @@ class Store:
             copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path) -> None:
-        """Replaces the whole store with a file from `copy_to`, which is moved into place. Call it on the writing
-        thread.
+        """Replaces the whole store with a file from `copy_to`, which is moved into place.
 
-        Uncommitted writes are discarded. The call waits for the open views, and new readers wait for the call. If the
-        file is corrupt, it raises StoreCorrupt and leaves the store unchanged.
+        Call it on the writing thread. Uncommitted writes are discarded. The call waits for the open views, and new
+        readers wait for the call. If the file is corrupt, it raises StoreCorrupt and leaves the store unchanged.
         """
         _check_copy(path, self._map_size)
         staged = self.path / STAGED_NAME
@@ -481,9 +477,7 @@ def _open_environment(path: Path, map_size: int, *, is_file: bool = False, durab
 
 
 def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> None:
-    """Raises OtherFormat if this release cannot run the store's level, and StoreCorrupt if the store has no format
-    number.
-    """
+    """Raises OtherFormat for an unsupported level, and StoreCorrupt if the store has no format number."""
     found = txn.get(meta_keys.META_FORMAT, db=meta)
     if found is None:
         raise StoreCorrupt(f"{path}: the store has no format number")

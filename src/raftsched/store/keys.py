@@ -246,9 +246,7 @@ def extra_waiting(job_key: bytes, place: int) -> bytes:
 
 
 def extra_out_of_order(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
-    """Returns the key that lists an execution whose scheduled time is out of order in its job's history, such as a
-    backfill's.
-    """
+    """Returns the key that lists an execution whose scheduled time is out of order in its job's history."""
     return extra(job_key, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
 
 

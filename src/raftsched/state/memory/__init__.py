@@ -8,6 +8,6 @@ thread. The views for leasing are in `state/scheduler/`.
 * The change feed: `feed`. The work queue of job dependencies: `dependency_queue`. Rejected commands: `refusals`.
 * Alert rules and open alerts: `alerts`. Grants and the access mode, which `api/access/` reads: `access`.
 
-`job_metrics` and `timings` are the exception: they are statistics of one node, which no decision reads.
+`job_metrics` is the exception: it has the statistics of one node, which no decision reads.
 `ended_executions` and `job_history` hold no state; they are helpers that several rules share.
 """

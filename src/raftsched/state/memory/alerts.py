@@ -72,9 +72,7 @@ class RuleGroup:
 
 
 def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[Rule]:
-    """Returns the rules of these groups that watch a job, sorted by key because their order in memory
-    differs by node.
-    """
+    """Returns the groups' rules that watch a job, sorted because their order in memory differs by node."""
     anchors: tuple[Hashable, ...] = (None, job)
     labels: dict[str, str] = {}
     if len(job_row) > rows.JOB.size:
@@ -141,9 +139,7 @@ class AlertIndex:
         return self.rules.get(alert_rows.rule(alert.namespace, alert.rule))
 
     def is_full(self, rule: Rule, now_ms: int) -> bool:
-        """Whether the rule has reached a bound on open or recently raised alerts, and may raise none for a
-        single job.
-        """
+        """Whether a bound on open or recently raised alerts keeps the rule from raising one for a single job."""
         if len(rule.open) >= alerts.OPEN_PER_RULE or len(self.open) >= alerts.OPEN_IN_ALL:
             return True
         return rule.raised >= alerts.RAISED_PER_WINDOW and 0 <= now_ms - rule.window_ms < alerts.WINDOW_MS

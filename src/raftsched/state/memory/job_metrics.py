@@ -1,10 +1,47 @@
-"""The counters and histograms about jobs that a node exports as metrics.
+"""The counters, histograms and timings about jobs that one node measures as it applies commands.
 
-They belong to one node and are not replicated. No decision reads them, and a restart resets them.
+They are not replicated. No decision reads them, and a restart resets them. The node exports the counters and histograms
+as metrics, and periodically proposes the timings for the replicated history of queues.
 """
 
+from collections import defaultdict
+
 from raftsched.model.meters import Meter
-from raftsched.state.memory.timings import Timings
+from raftsched.store.queues.history_rows import STEP_MS, Figures
+
+
+class _Measurements:
+    """Keeps [count, sum, maximum] of the measurements, by (number of the ten-minute step, queue)."""
+
+    def __init__(self) -> None:
+        self.found: defaultdict[tuple[int, str], list[int]] = defaultdict(lambda: [0, 0, 0])
+
+    def observe(self, queue: str, now_ms: int, length_ms: int, count: int) -> None:
+        summary = self.found[now_ms // STEP_MS, queue]
+        summary[0] += count
+        summary[1] += length_ms * count
+        if length_ms > summary[2]:
+            summary[2] = length_ms
+
+
+class Timings:
+    """The queue waits and run durations since the last `take`. Only the core thread uses it."""
+
+    def __init__(self) -> None:
+        self.waits, self.durations = _Measurements(), _Measurements()
+
+    def __bool__(self) -> bool:
+        return bool(self.waits.found or self.durations.found)
+
+    def take(self) -> dict[int, dict[str, Figures]]:
+        """Returns the figures by the start time of their step and by queue, and resets them."""
+        waits, durations = self.waits.found, self.durations.found
+        self.waits, self.durations = _Measurements(), _Measurements()
+        steps: dict[int, dict[str, Figures]] = {}
+        for place in waits | durations:
+            number, queue = place
+            steps.setdefault(number * STEP_MS, {})[queue] = Figures(0, 0, *waits[place], *durations[place])
+        return steps
 
 
 class JobMetrics:

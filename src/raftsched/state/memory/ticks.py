@@ -160,9 +160,7 @@ class TickTables:
         self._plan_extension(schedule)
 
     def trim(self, schedule: Schedule, before_ms: int, keep_from: int) -> None:
-        """Deletes the ticks that are earlier than `before_ms` and numbered below `keep_from`, except the
-        table's last.
-        """
+        """Deletes the ticks before `before_ms` that are numbered below `keep_from`, except the table's last."""
         cursor = self._writer.cursor(self._tables.ticks)
         old = []
         if cursor.set_range(keys.tick(schedule.id, 0)):
@@ -314,19 +312,17 @@ class Timetable:
         return self._after[time_ms]
 
     def has_ended(self) -> bool:
-        """Whether a None from `after` means that the schedule has ended, rather than that its next tick is not known
-        yet.
-        """
+        """Whether a None from `after` means that the schedule has ended, rather than "not known yet"."""
         if self._has_ended is None:
             self._has_ended = self._tables.has_ended(self._whole)
         return self._has_ended
 
     def latest(self, tick_ms: int, until_ms: int, *, number: int | None = None) -> tuple[int, int, int]:
-        """Skips from `tick_ms` to the latest tick up to `until_ms`. Returns (that tick, the tick before it, ticks
-        skipped).
+        """Skips from `tick_ms` to the latest tick up to `until_ms`.
 
-        Returns (tick_ms, tick_ms, 0) if no later tick qualifies. Pass the `number` of `tick_ms` if that tick may have
-        been trimmed from the table; without it, the trimmed ticks after `tick_ms` are not counted.
+        Returns (that tick, the tick before it, the number of ticks skipped), or (tick_ms, tick_ms, 0) if no later tick
+        qualifies. Pass the `number` of `tick_ms` if that tick may have been trimmed from the table; without it, the
+        trimmed ticks after `tick_ms` are not counted.
         """
         if self._every_ms:
             latest_ms = max(tick_ms, latest_interval_tick(self._every_ms, tick_ms, min(until_ms, self._until_ms)))
@@ -391,9 +387,7 @@ class Timetable:
         return until_ms - tick_ms >= SECOND_MS and self.after(tick_ms) is None and not self.has_ended()
 
     def holds(self, tick_ms: int) -> bool:
-        """Whether the ticks after this tick can be counted: always for an interval, and for cron if the
-        tick is stored.
-        """
+        """Whether the ticks after this one can be counted: for an interval always, for cron if it is stored."""
         return self._every_ms > 0 or self.number(tick_ms) is not None
 
     def number(self, tick_ms: int) -> int | None:
@@ -402,16 +396,12 @@ class Timetable:
         return keys.unpack_id(self._cursor.value()) if self._cursor.set_key(key) else None
 
     def omitted(self, tick_ms: int, following_ms: int) -> int:
-        """Returns how many unstored ticks lie between two adjacent stored ticks; 0 if either of the two is
-        not stored.
-        """
+        """Returns how many unstored ticks lie between two adjacent stored ticks; 0 if either is not stored."""
         number, following = self.number(tick_ms), self.number(following_ms)
         return following - number - 1 if number is not None and following is not None else 0
 
     def forgotten_after(self, tick_ms: int, number: int) -> int:
-        """Returns how many ticks are missing between a trimmed tick, which had this number, and the next
-        stored tick.
-        """
+        """Returns how many ticks are missing between a trimmed tick of this number and the next stored tick."""
         following_ms = self.after(tick_ms)
         following = self.number(following_ms) if following_ms is not None else None
         return following - number - 1 if following is not None else 0

@@ -30,8 +30,7 @@ MOST_THROTTLED_SINGLY = 64
 
 
 class Lanes:
-    """Counts the ready executions of each lane, and indexes the *open* lanes: those that are neither empty nor
-    throttled.
+    """Counts the ready executions of each lane, and indexes the *open* (non-empty and unthrottled) lanes.
 
     A prefix is the key of a lane, a tenant queue, a priority or a queue. A slot is the number of a limit (limits.py).
 
@@ -148,10 +147,10 @@ class Lanes:
     def children_after(
         self, prefix: bytes, last: bytes, has_capacity: Callable[[int, int], bool], *, inclusive: bool = False
     ) -> Iterator[bytes]:
-        """Yields each child of a priority or tenant queue once, in key order, starting after `prefix + last` and
-        wrapping.
+        """Yields each child of a priority or tenant queue once, in round-robin order.
 
-        `last` is the round-robin cursor. With `inclusive`, the child at the cursor comes first instead of last.
+        That is key order, starting after `prefix + last` and wrapping around; `last` is the cursor. With `inclusive`,
+        the child at the cursor comes first instead of last.
 
         The lanes of a `LimitedTree` stop being yielded as soon as `has_capacity(slot, concurrency_limit)` is false.
         """

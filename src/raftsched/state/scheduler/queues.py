@@ -45,9 +45,7 @@ class QueueStats(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """How many of a queue's jobs are ready or are due but not fired yet, and since when the oldest unfired job has
-    waited.
-    """
+    """A queue's ready plus due but unfired work, and since when its oldest unfired job has waited."""
 
     waiting: int
     since_ms: int

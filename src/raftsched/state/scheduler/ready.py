@@ -230,9 +230,7 @@ class ReadyLanes:
         return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
 
     def _drop_idle_group_cursors(self, lanes: Iterable[bytes]) -> None:
-        """Removes the worker groups' cursors of the queues and tenant queues that became empty when these
-        lanes shrank.
-        """
+        """Removes the worker groups' cursors of these lanes' queues and tenant queues, if those are now empty."""
         if not self._group_cursors:
             return
         for tenant_queue in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
@@ -326,9 +324,7 @@ class ReadyLanes:
             lanes.unthrottle_refilled(now_ms)
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
-        """Returns how many ready executions of a queue these handlers can run, excluding throttled ones; 0 while it is
-        paused.
-        """
+        """Returns how many unthrottled ready executions of a queue these handlers can run; 0 during a pause."""
         number = self._unless_paused(queue)
         return self._group_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
 
@@ -365,9 +361,7 @@ class ReadyLanes:
         return number is not None and self._catalog.is_shared(keys.unpack_small_id(number))
 
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
-        """Returns when the next rate limit that throttles a part of the queue refills; None if there is none, or during
-        a pause.
-        """
+        """Returns when a rate limit that throttles the queue next refills; None without one, or during a pause."""
         number = self._unless_paused(queue)
         return self._group_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
 

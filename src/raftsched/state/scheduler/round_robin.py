@@ -34,9 +34,7 @@ Cap = tuple[int, int]
 
 
 class Allocation(NamedTuple):
-    """The number of executions to lease from each lane, in round-robin order, and the new cursors by queue
-    and prefix.
-    """
+    """The executions to lease by lane, in round-robin order, and the new cursors by queue and prefix."""
 
     amounts: dict[bytes, int]
     cursors: dict[bytes, dict[bytes, bytes]]

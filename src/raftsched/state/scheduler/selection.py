@@ -119,9 +119,7 @@ class Selection:
         self.partial = partial
 
     def ids(self) -> list[int]:
-        """Returns the execution ids in the order in which they are leased: by priority, and oldest first
-        within each.
-        """
+        """Returns the execution ids in lease order: grouped by priority, and oldest first within each."""
         found: list[int] = []
         for front in self.fronts:
             found += sorted(_ids(front.portions) + front.mixed_ids) if front.portions else front.mixed_ids

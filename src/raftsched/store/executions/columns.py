@@ -276,9 +276,7 @@ def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
 
 
 def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
-    """Splits the ids from `first` to before `end` at the boundaries of chunks, and yields (first, end) for
-    each part.
-    """
+    """Splits the ids from `first` to before `end` at chunk boundaries, and yields each (first, end)."""
     while first < end:
         stop = min(end, ((first >> CHUNK_BITS) + 1) << CHUNK_BITS)
         yield first, stop

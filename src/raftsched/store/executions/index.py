@@ -73,9 +73,7 @@ def unindexed_until(reader: Reader) -> int:
 
 
 def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
-    """Returns the span of the ids that differ from `execution` only in the low `bits`; None if no such execution
-    exists.
-    """
+    """Returns the span of the ids that differ from `execution` only in the low `bits`, or None."""
     view.catch_up()
     value = view.get(view.tables.execution_index, _span_key(bits, execution))
     return None if value is None else _SPAN.unpack(value)
@@ -203,9 +201,7 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
 
 
 def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: dict[int, list[int]]) -> None:
-    """Sets the kinds of executions, given as bitmaps by section and kind, and widens the spans to enclose
-    `times_ms`.
-    """
+    """Sets executions' kinds, given as bitmaps by section and kind, and widens spans to enclose `times_ms`."""
     table, spans = writer.tables.execution_index, _spans(times_ms)
     stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
     values: dict[bytes, bytes] = {}

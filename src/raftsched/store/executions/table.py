@@ -147,9 +147,7 @@ class ExecutionReader:
         return [one for first, end in wanted for one in found[bisect_left(firsts, first) : bisect_left(firsts, end)]]
 
     def _in_columns(self, ranges: Sequence[Range]) -> tuple[list[Segment], list[Range]]:
-        """Returns the parts of these ranges that are stored as columns, and the remaining ranges, both in the given
-        order.
-        """
+        """Returns the parts of these ranges that are stored as columns, and the other ranges, both in order."""
         found, gaps = [], []
         spans = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
         chunks = self._chunks({number for span in spans for number in span})
@@ -288,10 +286,10 @@ class Executions(ExecutionReader):
     def put_groups(
         self, changed: Sequence[Group], *, same_state: bool = False, are_new: bool = False, ended_by_ms: int = 0
     ) -> None:
-        """Inserts or replaces executions. Segments must be in order of id, and row groups must be new or come from
-        `gather`.
+        """Inserts or replaces executions.
 
-        `ended_by_ms` is an optional upper bound on the executions' end times, which saves the index from reading each.
+        Segments must be in order of id, and row groups must be new or come from `gather`. `ended_by_ms` is an optional
+        upper bound on the executions' end times, which saves the index from reading each.
         """
         if self.on_transition is not None and not same_state:
             self.on_transition(changed)
@@ -393,9 +391,7 @@ def is_kept_in_columns(one: Segment) -> bool:
 
 
 def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list[Segment], int]:
-    """Returns the parts of the segments that lie outside the sorted ranges, and the number of executions
-    inside them.
-    """
+    """Returns the parts of the segments outside the sorted ranges, and the number of executions inside."""
     left, inside = [], 0
     for one in segments:
         at, stop = one.first, one.first + one.count

@@ -73,9 +73,7 @@ def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
 
 
 def stated_bytes(first_piece: bytes) -> int | None:
-    """Returns the size of the whole file, from the first piece of `backup_chunks`; None if the data is
-    anything else.
-    """
+    """Returns the whole file's size from the first piece of `backup_chunks`; None for any other data."""
     if not first_piece.startswith(MAGIC):
         return None
     return len(first_piece) + BackupHeader(**json.loads(first_piece.removeprefix(MAGIC))).size + CHECKSUM_BYTES

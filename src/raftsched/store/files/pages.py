@@ -30,9 +30,7 @@ UNREADABLE = (LookupError, struct.error)
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """A root page. Commits alternate between the two, and LMDB opens the one with the higher transaction
-    id, `commit`.
-    """
+    """A root page. Commits alternate between the two, and LMDB opens the one with the higher `commit` id."""
 
     slot: int
     free_table: bytes

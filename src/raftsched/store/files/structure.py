@@ -43,8 +43,7 @@ def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
 
 
 def check_end(environment: lmdb.Environment, data: Path) -> None:
-    """Extends a file that is shorter than its meta page says, if only unused pages are missing. Else raises
-    StoreCorrupt.
+    """Extends a file that is shorter than its meta page says, or raises StoreCorrupt if a page in use is missing.
 
     Reading past the end of the file would crash the process. A short file can be valid: LMDB counts, but never writes,
     pages that it allocated at the end and freed again within one transaction. A full structure check distinguishes the

@@ -105,9 +105,7 @@ def meta_interned(kind: int) -> bytes:
 
 
 def meta_refused(time_ms: int, origin: int, request: int) -> bytes:
-    """Returns the key that records a rejected command, by time, node and request number; see
-    state/memory/refusals.py.
-    """
+    """Returns the key that records a rejected command; see state/memory/refusals.py."""
     return META_REFUSED + _REFUSED.pack(time_ms, origin, request)
 
 

@@ -1,6 +1,4 @@
-"""The values in the table `meta` for the applied state, the membership, the shards' owners and tick tables'
-versions.
-"""
+"""The values in the table `meta`: the applied state, membership, shard owners and tick table versions."""
 
 import struct
 from dataclasses import dataclass

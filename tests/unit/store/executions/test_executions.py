@@ -161,5 +161,5 @@ def test_a_corrupt_chunk_raises(cut: int) -> None:
     value = columns.pack([columns.segment(0, bytes(8 * 20), [bytes(24)] * 20, STATES[0])])
     assert len(value) > 100
     for corrupt in (value[:-cut], value + bytes(cut)):
-        with pytest.raises(StoreCorrupt, match="not what it says"):
+        with pytest.raises(StoreCorrupt, match="contradicts its headers"):
             columns.unpack(0, corrupt)
