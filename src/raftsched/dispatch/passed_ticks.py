@@ -12,7 +12,7 @@ from itertools import islice
 from raftsched.model.instants import TickSearch
 from raftsched.model.limits import CATCH_UP_MAX, SECOND_MS
 from raftsched.model.recurrence import CronSchedule
-from raftsched.model.schedule import BATCH_LOOKS
+from raftsched.model.schedule import BATCH_MAX_CANDIDATES
 from raftsched.model.zones import ZoneData
 
 # The most ticks to evaluate in one slice, which takes about 10 ms of the core thread.
@@ -90,9 +90,9 @@ class PassedTicks:
         if count is None or count.after_ms != after_ms or count.schedule != schedule:
             search = TickSearch(schedule, after_ms // SECOND_MS, zones)
             count = self._counts[schedule_id] = _Count(after_ms, now_ms, schedule, search, iter(search))
-        looks_before = count.search.looks
+        looks_before = count.search.candidates
         is_done = _count_some(count)
-        self.candidates += count.search.looks - looks_before
+        self.candidates += count.search.candidates - looks_before
         if not is_done:
             return None
         del self._counts[schedule_id]
@@ -106,13 +106,13 @@ class PassedTicks:
 
 def _count_some(count: _Count) -> bool:
     """Counts one slice of ticks, and returns whether the count is complete."""
-    evaluated, looks_end = 0, count.search.looked_at + BATCH_LOOKS
+    evaluated, looks_end = 0, count.search.candidates_to_last_tick + BATCH_MAX_CANDIDATES
     for evaluated, tick_s in enumerate(islice(count.ticks, SLICE), 1):  # noqa: B007 (used after the loop)
         if tick_s * SECOND_MS > count.until_ms:
             return True
         count.counted += 1
         count.newest_ms.append(tick_s * SECOND_MS)
-        if count.search.looked_at >= looks_end:
+        if count.search.candidates_to_last_tick >= looks_end:
             # Exclusions can make ticks so sparse that the search for a few of them uses up the slice's budget.
             return False
     return evaluated < SLICE

@@ -152,7 +152,7 @@ class TickLoop:
             self._on_result()
             return
         batch = more_ticks(schedule, max(jump.after_ms, searched_ms), now_ms, zones=self._zones)
-        self._candidates += batch.looks
+        self._candidates += batch.candidates
         if not batch.ticks_ms and not batch.is_final:
             again_s = self._clock.monotonic() + SEARCH_AGAIN_S
             self._searched[need.schedule_id] = (0 if is_outdated else batch.searched_ms, again_s)

@@ -219,7 +219,7 @@ class WorkerStream:
             return False
         has_namespace = grant.namespace in ("", machine.handlers_of(session).namespace)
         # The access guard has already checked the queues that the Hello names.
-        return has_namespace and all(queue in queues or grants.names_queue(grant, queue) for queue in row.queues)
+        return has_namespace and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
         open_session = command_pb2.OpenSession(

@@ -10,7 +10,7 @@ _SEE_RUN = "Read its attempts: raftsched execution get {execution}"
 _SEE_HISTORY = "See its history: raftsched job occurrences {job}"
 _ASK_WHY = "Ask why: raftsched why {job}"
 # The end of the message, and the next step.
-_OF_JOBS: dict[int, tuple[str, str]] = {
+_JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
     alert_pb2.ALERT_KIND_STARTS_LATE: ("started {span} late", "Check the workers and limits: raftsched queue list"),
     alert_pb2.ALERT_KIND_NEVER_STARTED: ("has not started within {span} of its time", _ASK_WHY),
     alert_pb2.ALERT_KIND_RUNS_TOO_LONG: (
@@ -25,17 +25,17 @@ _OF_JOBS: dict[int, tuple[str, str]] = {
     ),
     alert_pb2.ALERT_KIND_SKIPPED: ("skipped an occurrence ({reason})", _SEE_HISTORY),
 }
-_ENDS: dict[int, str] = {
+_END_REASONS: dict[int, str] = {
     alert_pb2.ALERT_END_JOB_SUCCEEDED: "A later run has succeeded, but dead letters still wait.",
     alert_pb2.ALERT_END_JOB_ENDED: "The alert ends because the job was cancelled, deleted or replaced.",
     alert_pb2.ALERT_END_UNWATCHED: "The alert ends only because the rule no longer watches as before.",
 }
-_MAKE_ROOM = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
+_FREE_DISK_SPACE = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
     alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Renew the certificate; node {node} takes it without a restart.",
-    alert_pb2.ALERT_KIND_DISK_FULL: _MAKE_ROOM,
-    alert_pb2.ALERT_KIND_NO_NEW_WORK: _MAKE_ROOM,
+    alert_pb2.ALERT_KIND_DISK_FULL: _FREE_DISK_SPACE,
+    alert_pb2.ALERT_KIND_NO_NEW_WORK: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",
     alert_pb2.ALERT_KIND_NODE_DOWN: "Start it again, or remove it if it is lost: raftsched cluster remove {node}",
     alert_pb2.ALERT_KIND_NODE_BEHIND: "Upgrade that node, or remove it.",
@@ -44,7 +44,7 @@ _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
 }
 
 
-def add_words(alert: alert_pb2.Alert) -> alert_pb2.Alert:
+def add_text(alert: alert_pb2.Alert) -> alert_pb2.Alert:
     """Fills in the message and the next step of a stored alert, and returns it. An alarm brings its own message."""
     if not alert.rule:
         step = _NEXT_STEPS_OF_ALARMS.get(alert.kind, "See the cluster's status: raftsched cluster status")
@@ -62,11 +62,11 @@ def add_words(alert: alert_pb2.Alert) -> alert_pb2.Alert:
             "failures": "1 attempt" if alert.failures == 1 else f"{alert.failures} attempts",
             "reason": execution_pb2.SkipReason.Name(alert.skip_reason).removeprefix("SKIP_REASON_").lower(),
         }
-        breach, step = _OF_JOBS[alert.kind]
+        breach, step = _JOB_ALERT_TEXTS[alert.kind]
         alert.message = f"{_subject(alert)} {breach.format_map(facts)}."
         alert.next_step = step.format_map(facts)
-    if alert.end in _ENDS:
-        alert.message += f" {_ENDS[alert.end]}"
+    if alert.end in _END_REASONS:
+        alert.message += f" {_END_REASONS[alert.end]}"
     return alert
 
 

@@ -67,7 +67,7 @@ def subject_of(alert: alert_pb2.Alert) -> Subject:
     return Subject(alert.kind, node=alert.node, queue=alert.queue)
 
 
-def stamp(time_ms: int) -> Timestamp:
+def to_timestamp(time_ms: int) -> Timestamp:
     return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
 
 
@@ -96,12 +96,12 @@ def check_rule(rule: alert_pb2.AlertRule) -> None:
     kinds = sorted((*IMMEDIATE_KINDS, *TIMED_KINDS))
     if rule.kind not in kinds:
         raise InvalidField(f"must be one of {', '.join(map(kind_name, kinds))}", field="rule.kind")
-    for field, is_set, users in (
+    for field, is_set, kinds_with_field in (
         ("threshold", rule.HasField("threshold"), (alert_pb2.ALERT_KIND_STARTS_LATE, *TIMED_KINDS)),
         ("failures", bool(rule.failures), (alert_pb2.ALERT_KIND_REPEATED_FAILURES,)),
         ("skip_reasons", bool(rule.skip_reasons), (alert_pb2.ALERT_KIND_SKIPPED,)),
     ):
-        if is_set != (rule.kind in users):
+        if is_set != (rule.kind in kinds_with_field):
             problem = "must be left out of" if is_set else "is required for"
             raise InvalidField(f"{problem} a rule of the kind {kind_name(rule.kind)}", field=f"rule.{field}")
     if rule.HasField("threshold") and not THRESHOLD_MIN_MS <= ms_of(rule.threshold) <= THRESHOLD_MAX_MS:

@@ -11,7 +11,7 @@ ON_EXECUTIONS = (
 ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
 
 
-def length(action: bulk_pb2.BulkAction) -> int:
+def scan_length(action: bulk_pb2.BulkAction) -> int:
     """The number of ids that the action passes: those up to `newest_id`, and then those of its due jobs."""
     due = action.due_jobs
     return action.newest_id + (due.last_job_id - due.first_job_id + 1 if action.HasField("due_jobs") else 0)

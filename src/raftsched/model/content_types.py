@@ -12,15 +12,15 @@ def is_json(content_type: str) -> bool:
     return media_type == JSON or media_type.endswith("+json")
 
 
-def suiting(of_job: str, derived: str, payload: bytes) -> str:
+def override_content_type(job_type: str, derived: str, payload: bytes) -> str:
     """The type of a payload that stands in for a job's. The job's type is more exact, so it stays if it can be true."""
     if is_json(derived):
-        return of_job if is_json(of_job) else derived
-    suits = _parses(payload) if is_json(of_job) else of_job != UNKNOWN
-    return of_job if suits else derived
+        return job_type if is_json(job_type) else derived
+    suits = _is_valid_json(payload) if is_json(job_type) else job_type != UNKNOWN
+    return job_type if suits else derived
 
 
-def _parses(payload: bytes) -> bool:
+def _is_valid_json(payload: bytes) -> bool:
     try:
         json.loads(payload, parse_int=str)
     except (ValueError, RecursionError):

@@ -100,17 +100,17 @@ class CronExpression:
     fixed_time: bool
     # The expression has six fields.
     has_seconds: bool
-    _days_by_shape: dict[tuple[int, int], tuple[int, ...]] = field(default_factory=dict, repr=False)
+    _days_by_month_layout: dict[tuple[int, int], tuple[int, ...]] = field(default_factory=dict, repr=False)
 
     def days_of_month(self, first_weekday: int, length: int) -> tuple[int, ...]:
         """The days that match in a month of `length` days whose first is a `first_weekday`, ascending."""
-        shape = (first_weekday, length)
-        found = self._days_by_shape.get(shape)
+        layout = (first_weekday, length)
+        found = self._days_by_month_layout.get(layout)
         if found is None:
             by_date = self._by_date(first_weekday, length)
             by_weekday = self._by_weekday(first_weekday, length)
             found = tuple(sorted(by_date & by_weekday if self.both_days else by_date | by_weekday))
-            self._days_by_shape[shape] = found
+            self._days_by_month_layout[layout] = found
         return found
 
     def _by_date(self, first_weekday: int, length: int) -> set[int]:
@@ -326,7 +326,7 @@ def _parse_term(which: CronField, term: str) -> range:
     """The numbers of one term of a list: `*`, `*/n`, `a`, `a/n`, `a-b`, `a-b/n`."""
     match = _PLAIN_TERM.fullmatch(term)
     if match is None:
-        raise _explain(which, term)
+        raise _unknown_term_error(which, term)
     star, first_text, last_text, step_text = match.groups()
     if star == "?" and (which not in (_DAY, _WEEKDAY) or step_text):
         raise invalid_term(which, term, "? may only stand alone as day of month or day of week; write *")
@@ -364,7 +364,7 @@ def parse_number(which: CronField, term: str, text: str) -> int:
     return int(text)
 
 
-def _explain(which: CronField, term: str) -> InvalidField:
+def _unknown_term_error(which: CronField, term: str) -> InvalidField:
     """Returns the error for a term that has no known form."""
     hashed = _HASHED_TERM.fullmatch(term)
     if hashed and hashed[1] == "r":

@@ -22,7 +22,7 @@ _AWS_CALL = re.compile(r"(cron|at) ?\((.*)\)", re.IGNORECASE)
 _YEAR = re.compile(r"[12][0-9]{3}\b")
 
 
-def translated(expression: str) -> str:
+def translate_dialect(expression: str) -> str:
     """Returns an expression of five or six fields. The argument has single spaces.
 
     Raises InvalidField, field "expression", for a foreign form that is ambiguous or has no translation.

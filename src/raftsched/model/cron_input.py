@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 from raftsched.model import limits
 from raftsched.model.cron import FIELDS, CronField, invalid_term, normalized, parse_number
-from raftsched.model.cron_dialects import translated
+from raftsched.model.cron_dialects import translate_dialect
 from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 
@@ -29,7 +29,7 @@ def is_hashed(expression: str) -> bool:
     return bool(_HAS_HASHED.search(expression))
 
 
-def resolved(expression: str, seed: str) -> str:
+def resolve_expression(expression: str, seed: str) -> str:
     """The expression with single spaces and a number for each `H`, the same for the same `seed`.
 
     Raises InvalidField, field "expression", for a malformed `H` or foreign form. parse_cron checks the rest.
@@ -37,7 +37,7 @@ def resolved(expression: str, seed: str) -> str:
     text = normalized(expression)
     if len(text) > limits.CRON_MAX_LENGTH:
         return text
-    text = translated(text)
+    text = translate_dialect(text)
     if not is_hashed(text):
         return text
     parts = text.split(" ")

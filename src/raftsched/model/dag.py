@@ -29,7 +29,7 @@ class Verdict(Enum):
     NEVER = auto()
 
 
-def judge(rule: Rule, total: int, *, succeeded: int, failed: int, skipped: int) -> Verdict:
+def evaluate_rule(rule: Rule, total: int, *, succeeded: int, failed: int, skipped: int) -> Verdict:
     """Judges a rule by how many of `total` (≥ 1) upstreams have ended in each way. Skipped is not failed.
 
     ALL_SUCCESS: each succeeded. ALL_DONE: each ended. ANY_SUCCESS: one succeeded, whatever the others do.
@@ -47,7 +47,7 @@ def judge(rule: Rule, total: int, *, succeeded: int, failed: int, skipped: int) 
     return Verdict.NEVER if lost else Verdict.NOT_YET
 
 
-def indexed(names: Sequence[str], depends_on: Sequence[Sequence[str]], field: str) -> list[list[int]]:
+def upstream_positions(names: Sequence[str], depends_on: Sequence[Sequence[str]], field: str) -> list[list[int]]:
     """The upstreams of each node by position. Raises UnknownNode, its field beginning with `field`."""
     positions = {name: number for number, name in enumerate(names)}
     upstreams = []
@@ -67,7 +67,7 @@ def indexed(names: Sequence[str], depends_on: Sequence[Sequence[str]], field: st
     return upstreams
 
 
-def ordered(upstreams: Sequence[Sequence[int]], names: Sequence[str], field: str) -> list[int]:
+def topological_order(upstreams: Sequence[Sequence[int]], names: Sequence[str], field: str) -> list[int]:
     """The nodes' positions, each after those of its upstreams. Raises DependencyCycle, its field as above."""
     downstreams: list[list[int]] = [[] for _ in upstreams]
     missing = [len(of_node) for of_node in upstreams]
@@ -84,22 +84,22 @@ def ordered(upstreams: Sequence[Sequence[int]], names: Sequence[str], field: str
             if not missing[downstream]:
                 ready.append(downstream)
     if len(order) < len(upstreams):
-        cycle = _cycle(upstreams, missing)
+        cycle = _find_cycle(upstreams, missing)
         path = _path_text([names[number] for number in cycle])
         raise DependencyCycle(f"{path} is a cycle", field=f"{field}[{cycle[0]}].depends_on", path=path)
     return order
 
 
-def _cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[int]:
+def _find_cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[int]:
     """A cycle among the steps that cannot be put in order. Each depends on the next, and the last is the first."""
     at = next(number for number, count in enumerate(missing) if count)
     places: dict[int, int] = {}
-    walk: list[int] = []
+    visited: list[int] = []
     while at not in places:
-        places[at] = len(walk)
-        walk.append(at)
+        places[at] = len(visited)
+        visited.append(at)
         at = next(upstream for upstream in upstreams[at] if missing[upstream])
-    cycle = walk[places[at] :]
+    cycle = visited[places[at] :]
     # The cycle starts at its first member in the request, so that the text does not depend on where the walk began.
     first = cycle.index(min(cycle))
     cycle = cycle[first:] + cycle[:first]
@@ -108,6 +108,6 @@ def _cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[i
 
 def _path_text(names: Sequence[str]) -> str:
     if len(names) > 2 * _PATH_ENDS:
-        left_out = f"({len(names) - 2 * _PATH_ENDS} more)"
-        names = [*names[:_PATH_ENDS], left_out, *names[-_PATH_ENDS:]]
+        omitted = f"({len(names) - 2 * _PATH_ENDS} more)"
+        names = [*names[:_PATH_ENDS], omitted, *names[-_PATH_ENDS:]]
     return " -> ".join(names)

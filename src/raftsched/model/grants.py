@@ -31,7 +31,7 @@ def is_cluster_admin(grant: Grant) -> bool:
     return grant.role == ROLE_ADMIN and not grant.namespace
 
 
-def names_queue(grant: Grant, queue: str) -> bool:
+def allows_queue(grant: Grant, queue: str) -> bool:
     return ANY in grant.queues or queue in grant.queues
 
 
@@ -53,5 +53,5 @@ def fill_defaults(grant: Grant) -> None:
     grant.streams = grant.streams or (DEFAULT_WORKER_STREAMS if grant.role == ROLE_WORKER else DEFAULT_STREAMS)
 
 
-def role_word(role: int) -> str:
+def role_name(role: int) -> str:
     return Role.Name(role).removeprefix("ROLE_").lower()

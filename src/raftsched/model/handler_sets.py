@@ -50,7 +50,7 @@ class HandlerSet:
 ANY_HANDLER = HandlerSet((), all_but=True)
 
 
-class Lack(Enum):
+class UnservedReason(Enum):
     """The reason why no worker of a queue can take an execution."""
 
     WORKER = auto()
@@ -59,19 +59,19 @@ class Lack(Enum):
     HANDLER = auto()
 
 
-def lack_of(worker_groups: Collection[HandlerSet], handler: str, namespace: str) -> Lack | None:
+def unserved_reason(worker_groups: Collection[HandlerSet], handler: str, namespace: str) -> UnservedReason | None:
     """None if one of a queue's crews can take such an execution. An empty `handler` or `namespace` stands for any."""
     if not worker_groups:
-        return Lack.WORKER
+        return UnservedReason.WORKER
     if not (serving := [crew for crew in worker_groups if not namespace or crew.serves(namespace)]):
-        return Lack.NAMESPACE
-    return Lack.HANDLER if handler and not any(handler in crew for crew in serving) else None
+        return UnservedReason.NAMESPACE
+    return UnservedReason.HANDLER if handler and not any(handler in crew for crew in serving) else None
 
 
-def lack_words(lack: Lack, queue: str, handler: str, namespace: str) -> str:
+def describe_unserved(reason: UnservedReason, queue: str, handler: str, namespace: str) -> str:
     """A sentence without its capital and full stop."""
     return {
-        Lack.WORKER: f"no worker serves the queue {queue}",
-        Lack.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",
-        Lack.HANDLER: f"no worker of the queue {queue} has the handler {handler}",
-    }[lack]
+        UnservedReason.WORKER: f"no worker serves the queue {queue}",
+        UnservedReason.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",
+        UnservedReason.HANDLER: f"no worker of the queue {queue} has the handler {handler}",
+    }[reason]

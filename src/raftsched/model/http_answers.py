@@ -11,7 +11,7 @@ from raftsched.model.limits import BACKOFF_MAX_MS
 HEADER_MAX_BYTES = 4 << 20
 HEADERS_MAX = 10_000
 # Statuses below 500 that mean "not now", with or without Retry-After.
-NOT_NOW = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
+RETRYABLE_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:

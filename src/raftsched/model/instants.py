@@ -23,7 +23,7 @@ MOVE_MAX_DAYS = 366
 # Times looked at in vain before a search stops, so that none takes long; it can be taken up again where it stopped.
 SEARCH_MAX = 50_000
 # Every date falls on every day of the week within 40 years: a schedule that does not fire for so long never will.
-_BARREN_YEARS = 100
+_MAX_YEARS_WITHOUT_TICK = 100
 # Zones differ from UTC, and clocks jump, by at most a day.
 _MARGIN_S = 2 * DAY_S
 
@@ -43,9 +43,9 @@ class TickSearch:
         self.is_over = False
         self.searched_s = after_s
         # Times later than `after_s` that were looked at up to the last tick found, the ticks among them.
-        self.looked_at = 0
+        self.candidates_to_last_tick = 0
         # Whether the ticks that are left have been found already.
-        self.has_looked = False
+        self.is_scan_done = False
         self._schedule = schedule
         self._zones = zones
         self._after_s = after_s
@@ -58,48 +58,48 @@ class TickSearch:
         self._moving = [use.calendar for use in schedule.calendars if use.moves]
         self._closes_days = bool(self._whole_days) or any(calendar.days for calendar in self._excluding)
         self._year = 0
-        self._left = SEARCH_MAX
-        self._looks = 0
-        self._gave_up = False
+        self._budget = SEARCH_MAX
+        self._candidates = 0
+        self._is_paused = False
         # By time of day, the last search for an open day: the day it began after, the day it reached, and the instant
         # there, None if that day is not open either. Neighbours are moved to the same day, so none looks twice.
-        self._looked: dict[int, tuple[int, int, int | None]] = {}
+        self._open_day_cache: dict[int, tuple[int, int, int | None]] = {}
 
     @property
-    def looks(self) -> int:
+    def candidates(self) -> int:
         """The cost so far: all times that were looked at, also where a search has to look back."""
-        return self._looks + SEARCH_MAX - self._left
+        return self._candidates + SEARCH_MAX - self._budget
 
     def __iter__(self) -> Iterator[int]:
         start_ms, end_ms = self._schedule.start_ms, self._schedule.end_ms
         last_s = self._after_s if start_ms is None else max(self._after_s, (start_ms - 1) // 1000)
         first_s = None if start_ms is None else (start_ms - 1) // 1000
         self._year = year_of(last_s)
-        for tick_s in self._rearranged(last_s, first_s):
+        for tick_s in self._with_moved_ticks(last_s, first_s):
             if end_ms is not None and tick_s * 1000 >= end_ms:
                 break
             if tick_s > last_s:
                 last_s = tick_s
-                self.looked_at += SEARCH_MAX - self._left
-                self._looks += SEARCH_MAX - self._left
-                self._year, self._left = year_of(tick_s), SEARCH_MAX
+                self.candidates_to_last_tick += SEARCH_MAX - self._budget
+                self._candidates += SEARCH_MAX - self._budget
+                self._year, self._budget = year_of(tick_s), SEARCH_MAX
                 # A tick that was moved may be beyond the times that were looked at.
                 self.searched_s = max(self.searched_s, tick_s)
                 yield tick_s
-        self.is_over = not self._gave_up
+        self.is_over = not self._is_paused
 
-    def _rearranged(self, after_s: int, first_s: int | None) -> Iterator[int]:
+    def _with_moved_ticks(self, after_s: int, first_s: int | None) -> Iterator[int]:
         """Moves ticks that fall on a day that is not open; also ticks that are not later than `after_s`."""
         if not self._moving:
-            for instant_s, _, _ in self._open(after_s):
+            for instant_s, _, _ in self._unexcluded(after_s):
                 yield instant_s
             return
         moved: list[int] = []
         from_s = self.look_back_s(after_s)
-        for instant_s, wall_s, wanted_s in self._open(from_s if first_s is None else max(from_s, first_s)):
+        for instant_s, wall_s, wanted_s in self._unexcluded(from_s if first_s is None else max(from_s, first_s)):
             if instant_s <= after_s:
                 # Every search looks back as far, however few ticks it is to find.
-                self.looked_at = self._left - SEARCH_MAX
+                self.candidates_to_last_tick = self._budget - SEARCH_MAX
             while moved and moved[0] <= instant_s:
                 yield heapq.heappop(moved)
             if not any(calendar.has(instant_s, wall_s) for calendar in self._moving):
@@ -107,8 +107,8 @@ class TickSearch:
             elif (target_s := self.next_open(wall_s, wanted_s)) is not None:
                 heapq.heappush(moved, target_s)
         # Beyond the first open day may be ticks that a search that gave up has not come to.
-        until_s = moved[0] + DAY_S if moved and self._gave_up else math.inf
-        self.has_looked = True
+        until_s = moved[0] + DAY_S if moved and self._is_paused else math.inf
+        self.is_scan_done = True
         while moved and moved[0] < until_s:
             yield heapq.heappop(moved)
 
@@ -116,7 +116,7 @@ class TickSearch:
         """The instant of the same time of the next day on which neither a calendar nor an exclusion has it."""
         day, time_s = wall_s // DAY_S, wanted_s % DAY_S
         first, last = day + 1, day + MOVE_MAX_DAYS
-        since, reached, instant_s = self._looked.get(time_s, (0, 0, None))
+        since, reached, instant_s = self._open_day_cache.get(time_s, (0, 0, None))
         if since <= day < reached:
             if instant_s is not None:
                 return instant_s
@@ -126,9 +126,9 @@ class TickSearch:
                 continue
             found = self._instant(target * DAY_S + time_s)
             if found is not None and self._is_open(*found):
-                self._looked[time_s] = day, target, found[0]
+                self._open_day_cache[time_s] = day, target, found[0]
                 return found[0]
-        self._looked[time_s] = day, last, None
+        self._open_day_cache[time_s] = day, last, None
         return None
 
     def _is_open(self, instant_s: int, wall_s: int) -> bool:
@@ -154,16 +154,16 @@ class TickSearch:
             day -= 1
         return day * DAY_S - _MARGIN_S
 
-    def _open(self, after_s: int) -> Iterator[_Tick]:
+    def _unexcluded(self, after_s: int) -> Iterator[_Tick]:
         """The ticks that no exclusion and no excluding calendar covers."""
         resume_s: int | None = after_s
         while resume_s is not None:
             after_s, resume_s = resume_s, None
             for tick in self._merged(after_s):
                 self.searched_s = max(self.searched_s, tick[0])
-                self._left -= 1
-                if self._left <= 0:
-                    self._gave_up = True
+                self._budget -= 1
+                if self._budget <= 0:
+                    self._is_paused = True
                     return
                 window_end_ms = self._window_end_ms(tick[0])
                 if window_end_ms is not None:
@@ -194,22 +194,26 @@ class TickSearch:
 
     def _ticks_of(self, cron: CronExpression, after_s: int) -> Iterator[_Tick]:
         for year in range(year_of(after_s), LAST_YEAR + 1):
-            if year - self._year > _BARREN_YEARS:
+            if year - self._year > _MAX_YEARS_WITHOUT_TICK:
                 return
             start_s, end_s = year_bounds_s(year)
             # Offsets are less than a day. Years without a matching day need no look at the zone.
             if next(self._wall_times(cron, start_s - DAY_S, end_s + DAY_S), None) is None:
                 continue
-            yield from self._fixed(cron, year, after_s) if cron.fixed_time else self._elapsed(cron, year, after_s)
+            yield from (
+                self._fixed_time_ticks(cron, year, after_s)
+                if cron.fixed_time
+                else self._elapsed_time_ticks(cron, year, after_s)
+            )
 
-    def _elapsed(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
+    def _elapsed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
         for span in self._spans(year):
             if span.end_s > after_s:
                 from_s = max(span.start_s, after_s + 1)
                 for wall_s in self._wall_times(cron, from_s + span.offset_s, span.end_s + span.offset_s):
                     yield wall_s - span.offset_s, wall_s, wall_s
 
-    def _fixed(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
+    def _fixed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
         fold = self._schedule.fold
         spans = self._spans(year)
         # The wall-clock time up to which everything has had its turn: ahead of the clock in a fold, behind it after a

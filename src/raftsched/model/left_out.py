@@ -12,7 +12,7 @@ from raftsched.model.zones import zone
 _MARGIN_DAYS = 1
 
 
-def left_out(schedule: CronSchedule, from_ms: int, until_ms: int) -> Iterator[int]:
+def excluded_by_calendars(schedule: CronSchedule, from_ms: int, until_ms: int) -> Iterator[int]:
     """The ticks of a time range that an excluding calendar covers, ascending."""
     calendars = [use.calendar for use in schedule.calendars if not use.moves]
     bare = replace(schedule, calendars=())
@@ -29,7 +29,7 @@ def left_out(schedule: CronSchedule, from_ms: int, until_ms: int) -> Iterator[in
         after_s, is_over = search.searched_s, search.is_over
 
 
-def may_leave_out(schedule: CronSchedule, from_ms: int, until_ms: int) -> bool:
+def may_exclude(schedule: CronSchedule, from_ms: int, until_ms: int) -> bool:
     """Whether an excluding calendar has anything to do with this range of time; cheap."""
     days = range(from_ms // DAY_MS - _MARGIN_DAYS, until_ms // DAY_MS + _MARGIN_DAYS + 1)
     return any(

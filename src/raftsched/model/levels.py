@@ -37,13 +37,13 @@ class Release:
     lowest: int = LOWEST
     highest: int = HIGHEST
     # The node's settings keep the level where it is.
-    holds: bool = False
+    pins_level: bool = False
 
     def at_level(self, level: int) -> "Release":
         """The levels left to a node whose state has this level, since the level never falls."""
         return replace(self, lowest=max(self.lowest, level))
 
-    def meets(self, other: "Release") -> bool:
+    def is_compatible_with(self, other: "Release") -> bool:
         """Whether both can run some level. Only then do two nodes talk."""
         return self.lowest <= other.highest and other.lowest <= self.highest
 

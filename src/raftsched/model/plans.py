@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from raftsched.model.phrases import moment
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import next_interval_tick, ticks_after
-from raftsched.model.schedule_marks import Mark, marks_between
+from raftsched.model.schedule_marks import Annotation, annotations_between
 from raftsched.model.schedule_words import cron_words, interval_words
 from raftsched.model.zones import TICKS_END_MS
 
@@ -41,12 +41,12 @@ class Plan:
         first_ms = max(self.first_ms, next_interval_tick(self.every_ms, self.first_ms, after_ms))
         return range(first_ms, end_ms, self.every_ms)[:count]
 
-    def marks(self, after_ms: int, until_ms: int) -> tuple[list[Mark], bool]:
-        """See marks_between."""
-        return marks_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
+    def marks(self, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
+        """See annotations_between."""
+        return annotations_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
 
 
-def compared(old_ms: Sequence[int], new_ms: Sequence[int], count: int) -> list[tuple[int, bool, bool]]:
+def compare_ticks(old_ms: Sequence[int], new_ms: Sequence[int], count: int) -> list[tuple[int, bool, bool]]:
     """The first `count` times of two lists of ticks, each with whether the old and the new list have it."""
     old, new = set(old_ms), set(new_ms)
     return [(time_ms, time_ms in old, time_ms in new) for time_ms in sorted(old | new)[:count]]

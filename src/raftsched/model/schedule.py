@@ -23,21 +23,21 @@ TICK_HORIZON_MS = 400 * DAY_MS
 MIN_TICKS = 4
 # Where exclusions leave a tick here and there, a batch ends once so many times were looked at: its leader sends no
 # heartbeats meanwhile.
-BATCH_LOOKS = 10_000
+BATCH_MAX_CANDIDATES = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class TickBatch:
     """Coming ticks, strictly ascending. `is_final`: there are no more after these.
 
-    Neither ticks nor final: there is none up to `searched_ms`, where the search may be taken up. `looks`: how many
+    Neither ticks nor final: there is none up to `searched_ms`, where the search may be taken up. `candidates`: how many
     times were looked at for it.
     """
 
     ticks_ms: list[int]
     is_final: bool
     searched_ms: int
-    looks: int = field(default=0, compare=False)
+    candidates: int = field(default=0, compare=False)
 
 
 def check_cron(expression: str, time_zone: str) -> None:
@@ -105,9 +105,11 @@ def more_ticks(
         if tick_s * 1000 > now_ms + TICK_HORIZON_MS and len(ticks_ms) >= MIN_TICKS:
             break
         ticks_ms.append(tick_s * 1000)
-        if len(ticks_ms) == limit or (search.looked_at >= BATCH_LOOKS and not search.has_looked):
+        if len(ticks_ms) == limit or (
+            search.candidates_to_last_tick >= BATCH_MAX_CANDIDATES and not search.is_scan_done
+        ):
             break
-    return TickBatch(ticks_ms, search.is_over, search.searched_s * 1000, search.looks)
+    return TickBatch(ticks_ms, search.is_over, search.searched_s * 1000, search.candidates)
 
 
 def first_interval_tick(every_ms: int, start_ms: int | None, now_ms: int) -> int:

@@ -13,12 +13,12 @@ from raftsched.model.phrases import moment, sentence, time_of_day
 from raftsched.model.recurrence import CronSchedule, Exclusion, Fold, Gap
 from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, Span, spans_of_year, year_bounds_s, year_of, zone
 
-MAX_MARKS = 1_000
+MAX_ANNOTATIONS = 1_000
 # The most ticks that one search judges. It exceeds the year of 96 ticks a day that a moving calendar may look back.
-MAX_JUDGED = 40_000
+MAX_EXAMINED_TICKS = 40_000
 
 
-class MarkKind(IntEnum):
+class AnnotationKind(IntEnum):
     """Numbered as raftsched.v1.ScheduleMarkKind."""
 
     CLOCK_CHANGE = 1
@@ -32,10 +32,10 @@ class MarkKind(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class Annotation:
     """See raftsched.v1.ScheduleMark."""
 
-    kind: MarkKind
+    kind: AnnotationKind
     time_ms: int
     note: str
     tick_ms: int | None = None
@@ -43,18 +43,18 @@ class Mark:
     count: int = 0
 
 
-def marks_between(schedule: CronSchedule, after_ms: int, until_ms: int) -> tuple[list[Mark], bool]:
+def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
     """The marks after one time and up to another, in order, and whether these are all."""
     after_ms = max(after_ms, (schedule.start_ms or after_ms) - 1, year_bounds_s(FIRST_YEAR)[0] * 1000)
     until_ms = min(until_ms, (schedule.end_ms or TICKS_END_MS) - 1, TICKS_END_MS - 1)
     if until_ms <= after_ms:
         return [], True
-    marks, is_complete = _closed_marks(schedule, after_ms // 1000, until_ms // 1000)
-    for change in islice(clock_changes(schedule.time_zone, after_ms, until_ms), MAX_MARKS + 1):
-        plain = Mark(MarkKind.CLOCK_CHANGE, change.start_s * 1000, sentence(change_words(change)))
-        marks += change_marks(schedule, change) or [plain]
-    marks.sort(key=lambda mark: mark.time_ms)
-    return marks[:MAX_MARKS], is_complete and len(marks) <= MAX_MARKS
+    found_annotations, is_complete = _exclusion_annotations(schedule, after_ms // 1000, until_ms // 1000)
+    for change in islice(clock_changes(schedule.time_zone, after_ms, until_ms), MAX_ANNOTATIONS + 1):
+        plain = Annotation(AnnotationKind.CLOCK_CHANGE, change.start_s * 1000, sentence(change_words(change)))
+        found_annotations += clock_change_annotations(schedule, change) or [plain]
+    found_annotations.sort(key=lambda annotation: annotation.time_ms)
+    return found_annotations[:MAX_ANNOTATIONS], is_complete and len(found_annotations) <= MAX_ANNOTATIONS
 
 
 def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[Span]:
@@ -76,62 +76,78 @@ def change_words(change: Span) -> str:
     )
 
 
-def change_marks(schedule: CronSchedule, change: Span) -> list[Mark]:
+def clock_change_annotations(schedule: CronSchedule, change: Span) -> list[Annotation]:
     """The effects of a clock change on the ticks that it skips or repeats; empty if there are none."""
-    closures = _Closures(schedule)
+    coverage = _Coverage(schedule)
     low_s, high_s = sorted((change.start_s + change.offset_before_s, change.start_s + change.offset_s))
     is_gap = change.offset_s > change.offset_before_s
-    walls_s: dict[MarkKind, set[int]] = {}
+    walls_s: dict[AnnotationKind, set[int]] = {}
     for cron in map(parse_cron, schedule.expressions):
         if is_gap:
-            kind = MarkKind.GAP_SHIFTED if cron.fixed_time and schedule.gap is Gap.SHIFT else MarkKind.GAP_SKIPPED
+            kind = (
+                AnnotationKind.GAP_SHIFTED
+                if cron.fixed_time and schedule.gap is Gap.SHIFT
+                else AnnotationKind.GAP_SKIPPED
+            )
         else:
-            kind = MarkKind.FOLD_ONCE if cron.fixed_time and schedule.fold is not Fold.BOTH else MarkKind.FOLD_TWICE
-        if kind is MarkKind.GAP_SHIFTED and closures.of(change.start_s, high_s):
-            kind = MarkKind.GAP_SKIPPED
+            kind = (
+                AnnotationKind.FOLD_ONCE
+                if cron.fixed_time and schedule.fold is not Fold.BOTH
+                else AnnotationKind.FOLD_TWICE
+            )
+        if kind is AnnotationKind.GAP_SHIFTED and coverage.of(change.start_s, high_s):
+            kind = AnnotationKind.GAP_SKIPPED
         for wall_s in cron.local_times(low_s, high_s):
-            if not closures.of(min(change.start_s, wall_s - change.offset_before_s), wall_s):
+            if not coverage.of(min(change.start_s, wall_s - change.offset_before_s), wall_s):
                 walls_s.setdefault(kind, set()).add(wall_s)
-    return [_change_mark(schedule, change, kind, sorted(found)) for kind, found in walls_s.items()]
+    return [_clock_change_annotation(schedule, change, kind, sorted(found)) for kind, found in walls_s.items()]
 
 
-def _change_mark(schedule: CronSchedule, change: Span, kind: MarkKind, walls_s: list[int]) -> Mark:
+def _clock_change_annotation(
+    schedule: CronSchedule, change: Span, kind: AnnotationKind, walls_s: list[int]
+) -> Annotation:
     first_s, second_s = walls_s[0] - change.offset_before_s, walls_s[0] - change.offset_s
     tick_s, effect = {
-        MarkKind.GAP_SHIFTED: (change.start_s, f"moved to {time_of_day(change.start_s + change.offset_s)}"),
-        MarkKind.GAP_SKIPPED: (None, "left out"),
-        MarkKind.FOLD_TWICE: (second_s, "due twice"),
-        MarkKind.FOLD_ONCE: (second_s, "due only the second time")
+        AnnotationKind.GAP_SHIFTED: (change.start_s, f"moved to {time_of_day(change.start_s + change.offset_s)}"),
+        AnnotationKind.GAP_SKIPPED: (None, "left out"),
+        AnnotationKind.FOLD_TWICE: (second_s, "due twice"),
+        AnnotationKind.FOLD_ONCE: (second_s, "due only the second time")
         if schedule.fold is Fold.LAST
         else (first_s, "due only the first time"),
     }[kind]
     ticks = _ticks_words(time_of_day(walls_s[0]), time_of_day(walls_s[-1]), len(walls_s))
     note = sentence(f"{change_words(change)}, so {ticks} {'is' if len(walls_s) == 1 else 'are'} {effect}")
-    return Mark(kind, change.start_s * 1000, note, tick_s and tick_s * 1000, count=len(walls_s))
+    return Annotation(kind, change.start_s * 1000, note, tick_s and tick_s * 1000, count=len(walls_s))
 
 
-def _closed_marks(schedule: CronSchedule, after_s: int, until_s: int) -> tuple[list[Mark], bool]:
+def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -> tuple[list[Annotation], bool]:
     """The marks of calendars and exclusions. A tick that moves into the range has its mark too."""
     if not (schedule.calendars or schedule.exclude):
         return [], True
-    closures, search, time_zone = _Closures(schedule), TickSearch(schedule, after_s), zone(schedule.time_zone)
+    coverage, search, time_zone = _Coverage(schedule), TickSearch(schedule, after_s), zone(schedule.time_zone)
 
-    def fate(tick_s: int) -> tuple[MarkKind, str, int | None] | None:
+    def classify(tick_s: int) -> tuple[AnnotationKind, str, int | None] | None:
         wall_s = int(datetime.fromtimestamp(tick_s, time_zone).replace(tzinfo=UTC).timestamp())
-        closed = closures.of(tick_s, wall_s)
+        closed = coverage.of(tick_s, wall_s)
         if closed is None:
             return None
         kind, cause = closed
-        target_s = search.next_open(wall_s, _wanted_s(schedule, wall_s)) if kind is MarkKind.CALENDAR_MOVED else None
-        if kind is MarkKind.CALENDAR_MOVED and (not target_s or target_s * 1000 >= (schedule.end_ms or TICKS_END_MS)):
-            kind, target_s = MarkKind.CALENDAR_EXCLUDED, None
+        target_s = (
+            search.next_open(wall_s, _wanted_s(schedule, wall_s)) if kind is AnnotationKind.CALENDAR_MOVED else None
+        )
+        if kind is AnnotationKind.CALENDAR_MOVED and (
+            not target_s or target_s * 1000 >= (schedule.end_ms or TICKS_END_MS)
+        ):
+            kind, target_s = AnnotationKind.CALENDAR_EXCLUDED, None
         return (kind, cause, target_s) if (target_s or tick_s) > after_s else None
 
     from_s = search.look_back_s(after_s) if any(use.moves for use in schedule.calendars) else after_s
     bare = TickSearch(replace(schedule, calendars=(), exclude=()), from_s)
-    ticks_s = list(islice(takewhile(lambda tick_s: tick_s <= until_s, bare), MAX_JUDGED))
-    marks = (_closed_mark(schedule, list(group), *found) for found, group in groupby(ticks_s, fate) if found)
-    return list(islice(marks, MAX_MARKS + 1)), len(ticks_s) < MAX_JUDGED
+    ticks_s = list(islice(takewhile(lambda tick_s: tick_s <= until_s, bare), MAX_EXAMINED_TICKS))
+    found_annotations = (
+        _exclusion_annotation(schedule, list(group), *found) for found, group in groupby(ticks_s, classify) if found
+    )
+    return list(islice(found_annotations, MAX_ANNOTATIONS + 1)), len(ticks_s) < MAX_EXAMINED_TICKS
 
 
 def _wanted_s(schedule: CronSchedule, wall_s: int) -> int:
@@ -140,30 +156,34 @@ def _wanted_s(schedule: CronSchedule, wall_s: int) -> int:
     return max((time_s for cron in crons for time_s in cron.local_times(wall_s - DAY_S, wall_s + 1)), default=wall_s)
 
 
-def _closed_mark(schedule: CronSchedule, ticks_s: list[int], kind: MarkKind, cause: str, target_s: int | None) -> Mark:
+def _exclusion_annotation(
+    schedule: CronSchedule, ticks_s: list[int], kind: AnnotationKind, cause: str, target_s: int | None
+) -> Annotation:
     first, last = (moment(tick_s * 1000, schedule.time_zone) for tick_s in (ticks_s[0], ticks_s[-1]))
     ticks = _ticks_words(first, last, len(ticks_s))
-    subject = f"The exclusion `{cause}`" if kind is MarkKind.EXCLUDED else f"The calendar {cause}"
+    subject = f"The exclusion `{cause}`" if kind is AnnotationKind.EXCLUDED else f"The calendar {cause}"
     effect = f"moves {ticks} to {moment(target_s * 1000, schedule.time_zone)}" if target_s else f"leaves out {ticks}"
-    return Mark(kind, ticks_s[0] * 1000, f"{subject} {effect}.", target_s and target_s * 1000, cause, len(ticks_s))
+    return Annotation(
+        kind, ticks_s[0] * 1000, f"{subject} {effect}.", target_s and target_s * 1000, cause, len(ticks_s)
+    )
 
 
 def _ticks_words(first: str, last: str, count: int) -> str:
     return f"the tick of {first}" if count == 1 else f"{count:,} ticks ({first} to {last})"
 
 
-class _Closures:
+class _Coverage:
     """Names the calendar or exclusion that covers a time. Leaving out comes before moving, as in TickSearch."""
 
     def __init__(self, schedule: CronSchedule) -> None:
         self._exclusions = {text: Exclusion(text) for text in schedule.exclude}
         self._uses = sorted(schedule.calendars, key=lambda use: use.moves)
 
-    def of(self, instant_s: int, wall_s: int) -> tuple[MarkKind, str] | None:
+    def of(self, instant_s: int, wall_s: int) -> tuple[AnnotationKind, str] | None:
         for text, exclusion in self._exclusions.items():
             if exclusion.has(wall_s):
-                return MarkKind.EXCLUDED, text
+                return AnnotationKind.EXCLUDED, text
         for use in self._uses:
             if use.calendar.has(instant_s, wall_s):
-                return MarkKind.CALENDAR_MOVED if use.moves else MarkKind.CALENDAR_EXCLUDED, use.name
+                return AnnotationKind.CALENDAR_MOVED if use.moves else AnnotationKind.CALENDAR_EXCLUDED, use.name
         return None

@@ -14,7 +14,7 @@ _MONTHS = (
     *("July", "August", "September", "October", "November", "December"),
 )
 # Up to so many times of day are named one by one.
-_MOST_TIMES = 4
+_MAX_LISTED_TIMES = 4
 
 
 def cron_words(schedule: CronSchedule) -> str:
@@ -40,7 +40,7 @@ def _bounds(start_ms: int | None, end_ms: int | None, time_zone: str) -> list[st
 @lru_cache(maxsize=4_096)
 def expression_words(text: str) -> str:
     cron = parse_cron(text)
-    if len(cron.hours) * len(cron.seconds_of_hour) <= _MOST_TIMES:
+    if len(cron.hours) * len(cron.seconds_of_hour) <= _MAX_LISTED_TIMES:
         times = listed(time_of_day(hour * 3600 + second) for hour in cron.hours for second in cron.seconds_of_hour)
         days = _days(cron)
         return f"at {times} {days}" if days.startswith("on") else f"at {times} every day {days}".rstrip()

@@ -6,11 +6,11 @@ from itertools import takewhile
 from operator import eq
 
 # Shorter words turn into other words by one letter: send and end, notes and nodes.
-_SHORTEST_TO_GROW = 5
-_SHORTEST_TO_DIFFER = 7
+_MIN_LENGTH_FOR_INSERTION = 5
+_MIN_LENGTH_FOR_SUBSTITUTION = 7
 
 
-def meant_keys(key: str, known: Iterable[str]) -> list[str]:
+def similar_keys(key: str, known: Iterable[str]) -> list[str]:
     """Returns the known keys of which `key` is a misspelling."""
     return [one for one in known if _is_misspelling(_letters(key), _letters(one))]
 
@@ -27,6 +27,6 @@ def _is_misspelling(given: str, known: str) -> bool:
     one, other = given[same:], known[same:]
     return (
         one[1::-1] + one[2:] == other
-        or (shortest >= _SHORTEST_TO_GROW and (one[1:] == other or one == other[1:]))
-        or (shortest >= _SHORTEST_TO_DIFFER and one[1:] == other[1:])
+        or (shortest >= _MIN_LENGTH_FOR_INSERTION and (one[1:] == other or one == other[1:]))
+        or (shortest >= _MIN_LENGTH_FOR_SUBSTITUTION and one[1:] == other[1:])
     )

@@ -38,7 +38,7 @@ class Event(IntEnum):
     # The backoff, or the time it was put off for, is over.
     RETRY_DUE = auto()
     # Attempts are exhausted, the failure was permanent, or it is too late for another attempt.
-    BURY = auto()
+    DEAD_LETTER = auto()
     # The worker's session ended, or the lease never reached it.
     LEASE_LOST = auto()
     # The worker hands the execution back unrun.
@@ -65,8 +65,8 @@ EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
     (ExecutionState.FAILED, Event.RETRY_DUE): ExecutionState.PENDING,
     (ExecutionState.SNOOZED, Event.RETRY_DUE): ExecutionState.PENDING,
     (ExecutionState.SNOOZED, Event.CANCEL): ExecutionState.CANCELLED,
-    (ExecutionState.PENDING, Event.BURY): ExecutionState.DEAD_LETTER,
-    (ExecutionState.FAILED, Event.BURY): ExecutionState.DEAD_LETTER,
+    (ExecutionState.PENDING, Event.DEAD_LETTER): ExecutionState.DEAD_LETTER,
+    (ExecutionState.FAILED, Event.DEAD_LETTER): ExecutionState.DEAD_LETTER,
     (ExecutionState.FAILED, Event.CANCEL): ExecutionState.CANCELLED,
 }
 
@@ -79,8 +79,8 @@ TERMINAL: frozenset[ExecutionState] = frozenset(
 BEGAN_AND_SUCCEEDED = (Event.START, Event.SUCCEED)
 BEGAN_AND_FAILED = (Event.START, Event.FAIL)
 BEGAN_AND_SNOOZED = (Event.START, Event.SNOOZE)
-FAILED_FOR_GOOD = (Event.FAIL, Event.BURY)
-BEGAN_AND_FAILED_FOR_GOOD = (Event.START, Event.FAIL, Event.BURY)
+FAILED_PERMANENTLY = (Event.FAIL, Event.DEAD_LETTER)
+BEGAN_AND_FAILED_PERMANENTLY = (Event.START, Event.FAIL, Event.DEAD_LETTER)
 
 
 def next_state(state: ExecutionState, event: Event) -> ExecutionState:
@@ -93,7 +93,7 @@ def next_state(state: ExecutionState, event: Event) -> ExecutionState:
         ) from None
 
 
-def follow(state: ExecutionState, events: Iterable[Event]) -> ExecutionState:
+def state_after(state: ExecutionState, events: Iterable[Event]) -> ExecutionState:
     """The state after several events in one step. Raises IllegalTransition at the first that is not possible."""
     for event in events:
         state = next_state(state, event)

@@ -51,13 +51,13 @@ class DiskRelief:
         """
         if now_s < self._due_s:
             return False
-        if wanted := disk_room.to_release(free, reusable, reserve):
+        if wanted := disk_room.bytes_to_release(free, reusable, reserve):
             self._commit()
         try:
             if wanted and self._store.release_free_pages(wanted, within_s=RELEASE_WITHIN_S):
                 self._pause_s = 0.0
                 return True
-            if (size := disk_room.ballast(free, reusable, reserve)) and not self._ballast.exists():
+            if (size := disk_room.ballast_size(free, reusable, reserve)) and not self._ballast.exists():
                 disk_space.allocate(self._ballast, size)
         except OSError as error:
             logger.warning("cannot reserve or release disk space in %s: %s", self._ballast.parent, error)

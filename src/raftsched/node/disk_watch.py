@@ -41,7 +41,7 @@ class Usage(Protocol):
 class DiskReading(NamedTuple):
     """One measurement, in bytes.
 
-    `room` is the usable space: the disk's free space plus some of the free space inside the node's own files
+    `usable_bytes` is the usable space: the disk's free space plus some of the free space inside the node's own files
     (model/disk_room.py). `reserve` is the threshold below which the disk is low.
     """
 
@@ -132,7 +132,7 @@ class DiskWatch:
             # The last measurement stays in effect. A persistent fault also hits the writer, which reports it.
             return
         reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
-        room = disk_room.room(usage.free, reusable + ballast)
+        room = disk_room.usable_bytes(usage.free, reusable + ballast)
         self.reading = DiskReading(usage.free, room, reserve)
         is_short = disk_room.is_short(room, reserve, was_short=self.low_space_bytes is not None)
         self.low_space_bytes = room if is_short else None

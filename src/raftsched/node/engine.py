@@ -179,7 +179,7 @@ class Engine:
         )
         self._bulk_loop = BulkLoop(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
         self._upgrade = Upgrade(
-            replace(environment.release, holds=config.upgrade_hold),
+            replace(environment.release, pins_level=config.upgrade_hold),
             machine=self.machine,
             replica=self.replica,
             transport=environment.transport,

@@ -55,7 +55,7 @@ class Upgrade:
             for member, release in releases.items()
             if release is None or release.highest < next_level
         }
-        if self._behind_since_s or any(release.holds for release in releases.values() if release):
+        if self._behind_since_s or any(release.pins_level for release in releases.values() if release):
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
@@ -110,4 +110,4 @@ class Upgrade:
             return f"node {member} is not connected"
         if release.highest <= self._level:
             return f"node {member} runs raftsched {release.name}"
-        return f"node {member} has [upgrade] hold = true" if release.holds else ""
+        return f"node {member} has [upgrade] hold = true" if release.pins_level else ""

@@ -15,7 +15,7 @@ def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
     # Release 0.1.0 admits only peers that send "0.1.0" here. Once the cluster's level has risen, it is right to refuse
     # them, and its log then names the release to install.
     hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
-    hello.release, hello.pins_level = release.name, release.holds
+    hello.release, hello.pins_level = release.name, release.pins_level
     hello.lowest_level, hello.highest_level = release.lowest, release.highest
     return hello
 

@@ -238,7 +238,7 @@ class TcpPeers(PeerTransport):
     def set_release(self, release: Release) -> None:
         super().set_release(release)
         for inbound in list(self._inbound.values()):
-            if not release_of(inbound.hello).meets(release):
+            if not release_of(inbound.hello).is_compatible_with(release):
                 # The peer redials, and the refusal then gives it the reason.
                 self._close_inbound(inbound)
 
@@ -468,7 +468,7 @@ class TcpPeers(PeerTransport):
         A refused member's release is recorded, so that an alarm can name it.
         """
         release = release_of(hello)
-        if release.meets(self.release):
+        if release.is_compatible_with(self.release):
             return None
         if hello.node in self._members.addresses:
             self.peer_releases[hello.node] = release

@@ -20,7 +20,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 # The release with which all nodes begin. Tests of level 1 put the first release here.
 ORIGIN = PREVIOUS
 NEW = Release("today")
-HOLDING = replace(NEW, holds=True)
+HOLDING = replace(NEW, pins_level=True)
 
 STEP_S = (1.0, 8.0)
 
@@ -94,7 +94,7 @@ class Upgrades:
         """Faults starts the node again."""
         if node.release == release:
             return
-        self._timeline.note("gets release", node.number, f"{release}, holds: {release.holds}")
+        self._timeline.note("gets release", node.number, f"{release}, holds: {release.pins_level}")
         node.release = release
         if release == NEW:
             self._were_ready.add(node.number)

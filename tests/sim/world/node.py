@@ -179,7 +179,7 @@ class SimNode:
         self._network_loop()
         try:
             engine = SimEngine(
-                replace(self._config, upgrade_hold=self.release.holds), self._outside(), self.disk, self._witness
+                replace(self._config, upgrade_hold=self.release.pins_level), self._outside(), self.disk, self._witness
             )
         except StoreCorrupt as error:
             if not self.damaged:
@@ -390,7 +390,7 @@ class SimNode:
 
     def _accept_peer(self, to: int, connection: Connection) -> bool:
         other = self._find(to)
-        if not other.is_answering or not other._peers.release.meets(self._peers.release):
+        if not other.is_answering or not other._peers.release.is_compatible_with(self._peers.release):
             return False
         if not other._peers.welcomes(self.number, self._peers.own_index):
             self._peers.refused(to, other._peers.index)

@@ -4,13 +4,13 @@ import pytest
 
 from raftsched.model.cron import parse_cron
 from raftsched.model.cron_dialects import weekday_warning
-from raftsched.model.cron_input import every_ms, is_hashed, resolved
+from raftsched.model.cron_input import every_ms, is_hashed, resolve_expression
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS
 
 
 def numbers(expression: str, field: int) -> set[int]:
-    return {int(resolved(expression, f"job-{seed}").split(" ")[field]) for seed in range(2_000)}
+    return {int(resolve_expression(expression, f"job-{seed}").split(" ")[field]) for seed in range(2_000)}
 
 
 @pytest.mark.parametrize(
@@ -23,33 +23,33 @@ def test_each_number_of_a_field_is_somebodys(field: int, allowed: range) -> None
 
 def test_the_same_name_always_gets_the_same_number() -> None:
     # A number that changed with a version of this code would move every job's time.
-    assert resolved("H H * * *", "nightly") == "29 18 * * *"
-    assert resolved(" h  H * *  H", "nightly") == "29 18 * * 5"
+    assert resolve_expression("H H * * *", "nightly") == "29 18 * * *"
+    assert resolve_expression(" h  H * *  H", "nightly") == "29 18 * * 5"
 
 
 def test_a_range_and_a_step_narrow_it() -> None:
     assert numbers("H(10-14) * * * *", 0) == {10, 11, 12, 13, 14}
-    assert {resolved("H/15 * * * *", f"job-{seed}") for seed in range(500)} == {
+    assert {resolve_expression("H/15 * * * *", f"job-{seed}") for seed in range(500)} == {
         f"{first}-59/15 * * * *" for first in range(15)
     }
-    assert {resolved("H(0-29)/10 * * * *", f"job-{seed}") for seed in range(500)} == {
+    assert {resolve_expression("H(0-29)/10 * * * *", f"job-{seed}") for seed in range(500)} == {
         f"{first}-29/10 * * * *" for first in range(10)
     }
-    assert {resolved("0 0 * * H(mon-fri)", f"job-{seed}") for seed in range(500)} == {
+    assert {resolve_expression("0 0 * * H(mon-fri)", f"job-{seed}") for seed in range(500)} == {
         f"0 0 * * {day}" for day in range(1, 6)
     }
 
 
 def test_other_terms_of_a_list_stay() -> None:
-    minute = resolved("H * * * *", "a").split(" ")[0]
-    assert resolved("5,H,*/20 0 * mar thu", "a") == f"5,{minute},*/20 0 * mar thu"
+    minute = resolve_expression("H * * * *", "a").split(" ")[0]
+    assert resolve_expression("5,H,*/20 0 * mar thu", "a") == f"5,{minute},*/20 0 * mar thu"
     assert not is_hashed("0 0 * mar thu")
     assert not is_hashed("@hourly")
 
 
 def test_what_is_resolved_is_a_cron_expression() -> None:
     for seed in range(200):
-        parse_cron(resolved("H/7 H(3-9)/2 H H/5 H", f"job-{seed}"))
+        parse_cron(resolve_expression("H/7 H(3-9)/2 H H/5 H", f"job-{seed}"))
 
 
 @pytest.mark.parametrize(
@@ -63,14 +63,14 @@ def test_what_is_resolved_is_a_cron_expression() -> None:
 )
 def test_a_wrong_h_is_told_what_would_be_right(expression: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
-        resolved(expression, "nightly")
+        resolve_expression(expression, "nightly")
     assert (caught.value.field, caught.value.message) == ("expression", message)
 
 
 @pytest.mark.parametrize("expression", ["H() * * * *", "H-5 * * * *", "HH * * * *", "0 0 HW * *", "0 0 * * H#2"])
 def test_an_h_that_is_not_understood_is_refused_when_it_is_parsed(expression: str) -> None:
     with pytest.raises(InvalidField):
-        parse_cron(resolved(expression, "nightly"))
+        parse_cron(resolve_expression(expression, "nightly"))
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_a_wrong_span_is_refused(expression: str) -> None:
     ],
 )
 def test_other_dialects_are_translated(foreign: str, stored: str) -> None:
-    assert resolved(foreign, "a") == resolved(stored, "a") == stored
+    assert resolve_expression(foreign, "a") == resolve_expression(stored, "a") == stored
     parse_cron(stored)
 
 
@@ -130,14 +130,14 @@ def test_other_dialects_are_translated(foreign: str, stored: str) -> None:
 )
 def test_a_form_without_a_sure_translation_is_refused_with_advice(foreign: str, advice: str) -> None:
     with pytest.raises(InvalidField, match=advice):
-        resolved(foreign, "a")
+        resolve_expression(foreign, "a")
 
 
 def test_weekday_numbers_without_a_year_keep_their_meaning_and_get_a_warning() -> None:
-    assert resolved("0 0 8 ? * 2-6", "a") == "0 0 8 ? * 2-6"
+    assert resolve_expression("0 0 8 ? * 2-6", "a") == "0 0 8 ? * 2-6"
     assert "write MON-FRI" in weekday_warning("0 0 8 ? * 2-6")
     assert not any(map(weekday_warning, ("0 8 * * 2-6", "0 0 8 ? * MON#2", "0 0 8 ? * 0-4", "0 8 ? * 2-6 *")))
 
 
 def test_a_random_range_is_read_as_h() -> None:
-    assert resolved("0~30 ~ ~9 3~ *", "a") == resolved("H(0-30) H H(1-9) H(3-12) *", "a")
+    assert resolve_expression("0~30 ~ ~9 3~ *", "a") == resolve_expression("H(0-30) H H(1-9) H(3-12) *", "a")

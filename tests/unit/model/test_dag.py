@@ -3,7 +3,7 @@ import random
 
 import pytest
 
-from raftsched.model.dag import Rule, Verdict, indexed, judge, ordered
+from raftsched.model.dag import Rule, Verdict, evaluate_rule, topological_order, upstream_positions
 from raftsched.model.errors import DependencyCycle, UnknownNode
 from raftsched.v1 import job_pb2
 
@@ -19,7 +19,9 @@ def _final(rule: Rule, outcomes: tuple[str, ...]) -> bool:
 
 
 def _judge(rule: Rule, total: int, outcomes: tuple[str, ...]) -> Verdict:
-    return judge(rule, total, succeeded=outcomes.count("s"), failed=outcomes.count("f"), skipped=outcomes.count("k"))
+    return evaluate_rule(
+        rule, total, succeeded=outcomes.count("s"), failed=outcomes.count("f"), skipped=outcomes.count("k")
+    )
 
 
 @pytest.mark.parametrize("rule", Rule)
@@ -60,7 +62,7 @@ def test_an_order_puts_each_node_after_its_upstreams() -> None:
         upstreams: list[list[int]] = [[] for _ in range(count)]
         for place, number in enumerate(shuffled):
             upstreams[number] = rng.sample(shuffled[:place], min(place, rng.randrange(4)))
-        order = ordered(upstreams, [str(number) for number in range(count)], "nodes")
+        order = topological_order(upstreams, [str(number) for number in range(count)], "nodes")
         assert sorted(order) == list(range(count))
         places = {number: place for place, number in enumerate(order)}
         assert all(places[upstream] < places[number] for number in range(count) for upstream in upstreams[number])
@@ -77,7 +79,7 @@ def test_an_order_puts_each_node_after_its_upstreams() -> None:
 )
 def test_a_cycle_is_named(upstreams: list[list[int]], path: str, field: str) -> None:
     with pytest.raises(DependencyCycle) as raised:
-        ordered(upstreams, "abcd"[: len(upstreams)], "nodes")
+        topological_order(upstreams, "abcd"[: len(upstreams)], "nodes")
     assert (raised.value.metadata["path"], raised.value.field) == (path, field)
     assert path in raised.value.message
 
@@ -85,7 +87,7 @@ def test_a_cycle_is_named(upstreams: list[list[int]], path: str, field: str) -> 
 def test_a_long_cycle_is_shown_in_part() -> None:
     count = 10_000
     with pytest.raises(DependencyCycle) as raised:
-        ordered([[(number + 1) % count] for number in range(count)], [f"n{n}" for n in range(count)], "nodes")
+        topological_order([[(number + 1) % count] for number in range(count)], [f"n{n}" for n in range(count)], "nodes")
     assert raised.value.metadata["path"] == (
         "n0 -> n1 -> n2 -> n3 -> n4 -> (9991 more) -> n9996 -> n9997 -> n9998 -> n9999 -> n0"
     )
@@ -93,11 +95,11 @@ def test_a_long_cycle_is_shown_in_part() -> None:
 
 def test_an_unknown_name_is_told_with_who_asks_for_it_and_what_is_like_it() -> None:
     with pytest.raises(UnknownNode) as raised:
-        indexed(["extract", "load"], [[], ["extract", "extrct"]], "nodes")
+        upstream_positions(["extract", "load"], [[], ["extract", "extrct"]], "nodes")
     assert raised.value.field == "nodes[1].depends_on[1]"
     assert raised.value.message == "load -> extrct: there is no node 'extrct'; did you mean 'extract'?"
     assert raised.value.metadata == {"path": "load -> extrct"}
 
 
 def test_names_become_positions() -> None:
-    assert indexed(["a", "b", "c"], [["c"], [], ["b"]], "nodes") == [[2], [], [1]]
+    assert upstream_positions(["a", "b", "c"], [["c"], [], ["b"]], "nodes") == [[2], [], [1]]

@@ -18,9 +18,9 @@ def test_the_reserve_suits_the_disk_and_somebody_is_told_long_before(total: int,
 
 
 def test_what_was_deleted_is_room_as_long_as_the_disk_has_some_for_the_log() -> None:
-    assert disk_room.room(free=100, reusable=50) == 150
-    assert disk_room.room(free=100, reusable=5_000) == 400
-    assert disk_room.room(free=0, reusable=5_000) == 0
+    assert disk_room.usable_bytes(free=100, reusable=50) == 150
+    assert disk_room.usable_bytes(free=100, reusable=5_000) == 400
+    assert disk_room.usable_bytes(free=0, reusable=5_000) == 0
 
 
 def test_it_takes_more_room_to_go_on_than_to_stop() -> None:
@@ -35,16 +35,16 @@ def test_it_takes_more_room_to_go_on_than_to_stop() -> None:
 @pytest.mark.parametrize("room", [125 * MIB, 200 * MIB, 100 * GIB])
 def test_enough_deleted_rows_end_the_shortage_and_bring_the_ballast_back(free: int, room: int) -> None:
     reserve = 100 * MIB
-    free += disk_room.to_release(free, room - free, reserve)
+    free += disk_room.bytes_to_release(free, room - free, reserve)
     assert free < reserve
-    assert not disk_room.is_short(disk_room.room(free, room - free), reserve, was_short=True)
-    assert disk_room.ballast(free, room - free, reserve) == 25 * MIB
+    assert not disk_room.is_short(disk_room.usable_bytes(free, room - free), reserve, was_short=True)
+    assert disk_room.ballast_size(free, room - free, reserve) == 25 * MIB
 
 
 def test_a_disk_with_plenty_of_room_is_left_alone() -> None:
-    assert disk_room.to_release(free=GIB, reusable=100 * GIB, reserve=100 * MIB) == 0
-    assert disk_room.ballast(free=2 * GIB, reusable=0, reserve=100 * MIB) == 0
+    assert disk_room.bytes_to_release(free=GIB, reusable=100 * GIB, reserve=100 * MIB) == 0
+    assert disk_room.ballast_size(free=2 * GIB, reusable=0, reserve=100 * MIB) == 0
 
 
 def test_a_ballast_that_was_removed_stays_away_while_room_is_short() -> None:
-    assert disk_room.ballast(free=110 * MIB, reusable=0, reserve=100 * MIB) == 0
+    assert disk_room.ballast_size(free=110 * MIB, reusable=0, reserve=100 * MIB) == 0

@@ -7,9 +7,13 @@ from raftsched.model.levels import Release
 
 def test_nodes_talk_while_they_share_a_level() -> None:
     old, new = Release("old", 1, 1), Release("new", 1, 2)
-    assert (old.meets(new), new.meets(old)) == (True, True)
+    assert (old.is_compatible_with(new), new.is_compatible_with(old)) == (True, True)
     risen = new.at_level(2)
-    assert (old.meets(risen), risen.meets(old), new.meets(risen)) == (False, False, True)
+    assert (old.is_compatible_with(risen), risen.is_compatible_with(old), new.is_compatible_with(risen)) == (
+        False,
+        False,
+        True,
+    )
 
 
 def test_a_field_above_the_level_is_refused_with_the_release_that_it_needs() -> None:

@@ -9,7 +9,7 @@ from raftsched.model.calendars import CalendarUse, calendar_of, day_number
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import ticks_after
-from raftsched.model.schedule_marks import MarkKind, marks_between
+from raftsched.model.schedule_marks import AnnotationKind, annotations_between
 
 # A past year, whose rules no release of the tz database changes.
 START_MS = day_number("2021-01-01") * DAY_MS
@@ -26,11 +26,11 @@ def test_the_marks_of_clock_changes_add_up_to_the_ticks(zone: str) -> None:
         (("15,45 0-2 * * 0", 6), ("*/30 0-2 * * 0", 6), ("0 9 * * 0", 1)), Gap, Fold
     ):
         schedule = CronSchedule((expression,), zone, gap=gap, fold=fold)
-        (marks, is_complete), real = marks_between(schedule, START_MS, END_MS), ticks(schedule)
+        (marks, is_complete), real = annotations_between(schedule, START_MS, END_MS), ticks(schedule)
         assert (len(marks), is_complete) == (2, True)
         assert {mark.tick_ms for mark in marks if mark.tick_ms} <= real
-        signs = {MarkKind.GAP_SKIPPED: -1, MarkKind.GAP_SHIFTED: -1, MarkKind.FOLD_TWICE: 1}
-        change = sum(signs.get(mark.kind, 0) * mark.count + (mark.kind is MarkKind.GAP_SHIFTED) for mark in marks)
+        signs = {AnnotationKind.GAP_SKIPPED: -1, AnnotationKind.GAP_SHIFTED: -1, AnnotationKind.FOLD_TWICE: 1}
+        change = sum(signs.get(mark.kind, 0) * mark.count + (mark.kind is AnnotationKind.GAP_SHIFTED) for mark in marks)
         assert len(real) == 52 * daily + change
 
 
@@ -40,12 +40,14 @@ def test_the_marks_of_calendars_add_up_to_the_ticks(moves: bool) -> None:
     calendar = calendar_of(days, [(START_MS + 200 * DAY_MS, START_MS + 215 * DAY_MS)])
     bare = CronSchedule(("30 2,14 * * thu,sun",), "Europe/Berlin")
     schedule = replace(bare, exclude=("* * * 9 *",), calendars=(CalendarUse(calendar, moves, "closed"),))
-    marks = [mark for mark in marks_between(schedule, START_MS, END_MS)[0] if mark.cause]
+    marks = [mark for mark in annotations_between(schedule, START_MS, END_MS)[0] if mark.cause]
     assert sum(mark.count for mark in marks if mark.time_ms > START_MS) == len(ticks(bare) - ticks(schedule))
     assert {mark.tick_ms for mark in marks if mark.tick_ms} - ticks(bare) == ticks(schedule) - ticks(bare)
     assert {mark.cause for mark in marks} == {"closed", "* * * 9 *"}
 
 
 def test_a_search_through_very_many_ticks_says_that_it_stopped() -> None:
-    marks, is_complete = marks_between(CronSchedule(("* * * * * *",), exclude=("* * * 1-11 *",)), START_MS, END_MS)
-    assert (marks[0].kind, is_complete) == (MarkKind.EXCLUDED, False)
+    marks, is_complete = annotations_between(
+        CronSchedule(("* * * * * *",), exclude=("* * * 1-11 *",)), START_MS, END_MS
+    )
+    assert (marks[0].kind, is_complete) == (AnnotationKind.EXCLUDED, False)

@@ -6,14 +6,14 @@ import pytest
 
 from raftsched.model.errors import IllegalTransition
 from raftsched.model.transitions import (
-    BEGAN_AND_FAILED_FOR_GOOD,
+    BEGAN_AND_FAILED_PERMANENTLY,
     BEGAN_AND_SUCCEEDED,
     EXECUTION_TRANSITIONS,
     TERMINAL,
     Event,
     ExecutionState,
-    follow,
     next_state,
+    state_after,
 )
 from raftsched.v1 import execution_pb2
 
@@ -74,11 +74,11 @@ def test_every_state_can_be_reached_from_pending() -> None:
 
 
 def test_a_short_handler_passes_from_leased_to_succeeded_in_one_step() -> None:
-    assert follow(ExecutionState.LEASED, BEGAN_AND_SUCCEEDED) is ExecutionState.SUCCEEDED
-    assert follow(ExecutionState.LEASED, BEGAN_AND_FAILED_FOR_GOOD) is ExecutionState.DEAD_LETTER
+    assert state_after(ExecutionState.LEASED, BEGAN_AND_SUCCEEDED) is ExecutionState.SUCCEEDED
+    assert state_after(ExecutionState.LEASED, BEGAN_AND_FAILED_PERMANENTLY) is ExecutionState.DEAD_LETTER
 
 
 def test_a_chain_stops_at_its_first_illegal_event() -> None:
     with pytest.raises(IllegalTransition) as caught:
-        follow(ExecutionState.LEASED, (Event.START, Event.CANCEL, Event.SUCCEED))
+        state_after(ExecutionState.LEASED, (Event.START, Event.CANCEL, Event.SUCCEED))
     assert caught.value.metadata == {"state": "RUNNING", "event": "CANCEL"}

@@ -135,7 +135,7 @@ def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
 
 
 def _check_queue(grant: Grant, queue: str) -> None:
-    if not grants.names_queue(grant, queue):
+    if not grants.allows_queue(grant, queue):
         raise PermissionDenied(
             f"{grant.name} may not use the queue {queue}; its grant names {', '.join(grant.queues)}."
         )

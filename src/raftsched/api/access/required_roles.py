@@ -165,8 +165,8 @@ def check_role(grant: Grant, rule: Rule, method: str) -> None:
     """
     if allows(grant, rule):
         return
-    needed = " or ".join(map(grants.role_word, rule.roles)) + (" for all namespaces" if rule.cluster else "")
-    actual = grants.role_word(grant.role) + (f" for the namespace {grant.namespace}" if grant.namespace else "")
+    needed = " or ".join(map(grants.role_name, rule.roles)) + (" for all namespaces" if rule.cluster else "")
+    actual = grants.role_name(grant.role) + (f" for the namespace {grant.namespace}" if grant.namespace else "")
     raise PermissionDenied(
         f"This {call_name(method)} call needs the role {needed}; {grant.name} has the role {actual}."
     )

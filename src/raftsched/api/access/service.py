@@ -198,7 +198,7 @@ def _keep_within(grant: Grant, own: Grant) -> None:
         raise PermissionDenied("Only an admin of all namespaces may give a role to a person or a certificate.")
     if grants.ANY in grant.queues and grant.role in (access_pb2.ROLE_VIEWER, access_pb2.ROLE_OPERATOR):
         grant.queues[:] = own.queues
-    if others := [queue for queue in grant.queues if not grants.names_queue(own, queue)]:
+    if others := [queue for queue in grant.queues if not grants.allows_queue(own, queue)]:
         raise PermissionDenied(f"{own.name} may not use the queue {others[0]}, so it cannot pass it on.")
     grant.calls_per_s = min(grant.calls_per_s, own.calls_per_s)
     of_workers = grants.DEFAULT_WORKER_STREAMS if grant.role == access_pb2.ROLE_WORKER else 0

@@ -33,7 +33,12 @@ TIMEOUT_S = 15.0
 _PROSE_FIELDS = ("message", "next_step")
 _LONGEST_RETRY_AFTER_MS = DAY_MS
 # The statuses that make the whole channel back off. Standard Webhooks includes the gateway errors among them.
-_NOT_NOW = (*http_answers.NOT_NOW, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
+_NOT_NOW = (
+    *http_answers.RETRYABLE_STATUSES,
+    HTTPStatus.BAD_GATEWAY,
+    HTTPStatus.SERVICE_UNAVAILABLE,
+    HTTPStatus.GATEWAY_TIMEOUT,
+)
 
 
 class Sender:

@@ -19,7 +19,7 @@ from raftsched.api.search.paging import Listing, Paging, decode_text_token, enco
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import alerts, levels
-from raftsched.model.alert_words import add_words
+from raftsched.model.alert_words import add_text
 from raftsched.model.errors import ChannelNotFound
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.queries.alerts import channel_health, decode_delivery, get_channel, page_of
@@ -55,16 +55,16 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
 
         def decode(_view: View, value: bytes) -> Alert | None:
             alert = Alert.FromString(value)
-            return add_words(alert) if _matches(request, alert) else None
+            return add_text(alert) if _matches(request, alert) else None
 
         found, last, index = await self._page(request, context, scan, decode)
         if not request.resolved and not request.page_token and (known := await self._gate.core.status()).is_cut_off:
             alarm = Alert(
-                kind=alert_pb2.ALERT_KIND_NO_QUORUM, node=known.node_id, raise_time=alerts.stamp(known.now_ms)
+                kind=alert_pb2.ALERT_KIND_NO_QUORUM, node=known.node_id, raise_time=alerts.to_timestamp(known.now_ms)
             )
             alarm.message = f"Node {known.node_id} cannot reach a majority of the nodes."
             if _matches(request, alarm):
-                found.insert(0, add_words(alarm))
+                found.insert(0, add_text(alarm))
         token = paging.token(alert_rows.number_of(last) if last else None)
         return alert_pb2.ListAlertsResponse(alerts=found, next_page_token=token, index=index)
 

@@ -8,7 +8,7 @@ these groups need more than one stage.
 from collections.abc import Iterator, Sequence, Set
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.dag import ordered
+from raftsched.model.dag import topological_order
 from raftsched.model.errors import DependencyCycle
 from raftsched.state.queries.jobs import find_job_by_name, get_job
 from raftsched.store import id_columns, keys
@@ -38,7 +38,7 @@ def job_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
     numbers = {job.name: number for number, job in enumerate(request.jobs)}
     upstreams = [[numbers[name] for name in job.dependencies.job_names if name in numbers] for job in request.jobs]
     try:
-        order = ordered(upstreams, [job.name for job in request.jobs], "jobs")
+        order = topological_order(upstreams, [job.name for job in request.jobs], "jobs")
     except DependencyCycle as error:
         error.field = error.field.replace("depends_on", "dependencies.job_names")
         raise
@@ -64,7 +64,7 @@ def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int
         )
     stages = [WORKFLOWS] * len(name_sources)
     try:
-        order = ordered(name_sources, [one.name for one in request.workflows], "workflows")
+        order = topological_order(name_sources, [one.name for one in request.workflows], "workflows")
     except DependencyCycle:
         # No order works for workflows that swap job names. Their plans will reject a name that is still in use.
         return stages
@@ -86,7 +86,7 @@ def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], vie
         for successor in {numbers.get(key, number) for key in _queued_successors(one, view)} - {number}:
             name_sources[successor].append(number)
     try:
-        order = ordered(name_sources, [one.name for one in found], "prune")
+        order = topological_order(name_sources, [one.name for one in found], "prune")
     except DependencyCycle:
         # No order works for workflows that have each taken a job name from the other.
         return stages

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
-from raftsched.model.handler_sets import Lack, lack_of, lack_words
+from raftsched.model.handler_sets import UnservedReason, describe_unserved, unserved_reason
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
@@ -32,9 +32,9 @@ _MAX_MIXED_RANGES = 10
 _MAX_MIXED_LANES = 50_000
 _MAX_BLOCKS = 10_000
 _REMEDIES = {
-    Lack.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
-    Lack.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
-    Lack.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
+    UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
+    UnservedReason.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
+    UnservedReason.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
 }
 
 
@@ -81,10 +81,10 @@ def lasting_obstacles(
         queues.worker_groups.sessions_of(queue, handler, namespace),
         command_with_name("queue workers", queue),
     )
-    if lack := lack_of(ctx.machine.worker_groups_of(queue), handler, namespace):
-        summary = f"{because} {lack_words(lack, queue, handler, namespace)}"
+    if lack := unserved_reason(ctx.machine.worker_groups_of(queue), handler, namespace):
+        summary = f"{because} {describe_unserved(lack, queue, handler, namespace)}"
         reason, remedy = _REMEDIES[lack]
-        yield make_explanation(reason, summary, remedy, "queue list" if lack is Lack.WORKER else show)
+        yield make_explanation(reason, summary, remedy, "queue list" if lack is UnservedReason.WORKER else show)
     elif all(row is None or row.draining for row in map(ctx.machine.sessions.get, sessions)):
         yield make_explanation(
             "WORKERS_DRAINING", f"{because} all its workers are shutting down", "start a new worker", show
@@ -98,7 +98,7 @@ def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
     """
     limits, settings = ctx.machine.queues.limits, profile.message
     return (
-        lack_of(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
+        unserved_reason(ctx.machine.worker_groups_of(settings.queue), settings.handler, settings.namespace) is not None,
         _is_key_taken(ctx, profile),
         *(limits.capacity(slot, ctx.now_ms) == 0 for _, _, slot in _scopes(profile)),
     )
@@ -225,7 +225,7 @@ def _explain_ordinary_wait(ctx: ExplainContext, profile: Profile, subject: str) 
         other = ctx.profile(head.row.profile)
         if other.message.priority <= settings.priority:
             break
-        if not any(obstacle_kinds(ctx, other)) and not lack_of(
+        if not any(obstacle_kinds(ctx, other)) and not unserved_reason(
             worker_groups, other.message.handler, other.message.namespace
         ):
             ahead += ctx.machine.ready_in(other.lane)

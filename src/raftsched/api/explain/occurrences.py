@@ -8,7 +8,7 @@ from raftsched.api.explain.context import ExplainContext, command_with_name, mak
 from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
-from raftsched.model.schedule_marks import MarkKind
+from raftsched.model.schedule_marks import AnnotationKind
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.rules.occurrences.calendars import calendar_finder
@@ -42,11 +42,11 @@ _SKIPS: dict[int, tuple[str, str, str]] = {
 _IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")
 # The ExplainReason and the remedy for each kind of schedule annotation that moves or removes a tick.
 _ANNOTATIONS = {
-    MarkKind.CALENDAR_MOVED: ("CALENDAR_MOVED", "change the calendar, or trigger the job"),
-    MarkKind.CALENDAR_EXCLUDED: ("CALENDAR_EXCLUDED", "change the calendar, or trigger the job"),
-    MarkKind.EXCLUDED: ("EXCLUDED", "change the job's exclusions, or trigger the job"),
-    MarkKind.GAP_SKIPPED: ("CLOCK_CHANGE", "the gap policy `shift` runs a fixed time of day right after the gap"),
-    MarkKind.GAP_SHIFTED: ("CLOCK_CHANGE", ""),
+    AnnotationKind.CALENDAR_MOVED: ("CALENDAR_MOVED", "change the calendar, or trigger the job"),
+    AnnotationKind.CALENDAR_EXCLUDED: ("CALENDAR_EXCLUDED", "change the calendar, or trigger the job"),
+    AnnotationKind.EXCLUDED: ("EXCLUDED", "change the job's exclusions, or trigger the job"),
+    AnnotationKind.GAP_SKIPPED: ("CLOCK_CHANGE", "the gap policy `shift` runs a fixed time of day right after the gap"),
+    AnnotationKind.GAP_SHIFTED: ("CLOCK_CHANGE", ""),
 }
 
 
@@ -100,7 +100,7 @@ def explain_annotations(
     """
     after_ms = max(after_ms, scheduled_since_ms(ctx, job))
     namespace = "" if job.profile.namespace == "default" else f" --namespace {job.profile.namespace}"
-    found: dict[MarkKind, Explanation] = {}
+    found: dict[AnnotationKind, Explanation] = {}
     for annotation in plan.marks(after_ms, until_ms)[0]:
         if annotation.kind in _ANNOTATIONS and annotation.kind not in found and annotation.time_ms > after_ms:
             reason, remedy = _ANNOTATIONS[annotation.kind]

@@ -21,7 +21,7 @@ from raftsched.api.schedules.recurrence import uses_calendars
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
-from raftsched.model.plans import compared
+from raftsched.model.plans import compare_ticks
 from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
@@ -125,7 +125,7 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         old_ms, new_ms = ([tick.ToMilliseconds() for tick in preview.ticks] for preview in (old, new))
         ticks = [
             forecast_pb2.ComparedTick(time=timestamp(time_ms), in_old=in_old, in_new=in_new)
-            for time_ms, in_old, in_new in compared(old_ms, new_ms, count)
+            for time_ms, in_old, in_new in compare_ticks(old_ms, new_ms, count)
         ]
         return forecast_pb2.CompareSchedulesResponse(ticks=ticks, old_preview=old, new_preview=new, index=index)
 

@@ -9,7 +9,7 @@ from itertools import islice, takewhile
 
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
-from raftsched.model.alert_words import add_words
+from raftsched.model.alert_words import add_text
 from raftsched.model.alerts import ms_of
 from raftsched.model.phrases import sentence
 from raftsched.state.queries.alerts import channel_health
@@ -45,7 +45,7 @@ def open_alarms(view: View) -> list[Alert]:
     They are stored before the alerts of rules, so the scan stops at the first of those.
     """
     found = (Alert.FromString(value) for _, value in alert_rows.scan(view, alert_rows.OPEN))
-    return [add_words(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
+    return [add_text(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
 
 
 def alarm_problems(
@@ -65,7 +65,7 @@ def alarm_problems(
         kind, about = _ALERT_OF_ALARM[alarm.kind], node if alarm.kind == cluster_pb2.ALARM_KIND_DISK else 0
         if (kind, about) not in subjects:
             alerts.append(
-                add_words(Alert(kind=alert_pb2.AlertKind.Name(kind), node=about, message=sentence(alarm.message)))
+                add_text(Alert(kind=alert_pb2.AlertKind.Name(kind), node=about, message=sentence(alarm.message)))
             )
     for alert in recorded:
         if alert.queue not in queues and not (alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes):
@@ -82,7 +82,7 @@ def rule_problems(view: View) -> list[HealthProblem]:
     is_partial = sum(map(len, by_rule.values())) == MAX_ALERTS
 
     def describe(alerts: list[Alert]) -> HealthProblem:
-        found = _alert_problem("ALERT", add_words(alerts[0]))
+        found = _alert_problem("ALERT", add_text(alerts[0]))
         if len(alerts) > 1:
             amount = f"{'at least ' if is_partial else ''}{len(alerts):,}"
             found.summary += f" The rule {alerts[0].rule} has {amount} open alerts."

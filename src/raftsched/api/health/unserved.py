@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
-from raftsched.model.handler_sets import HandlerSet, Lack, lack_of, lack_words
+from raftsched.model.handler_sets import HandlerSet, UnservedReason, describe_unserved, unserved_reason
 from raftsched.model.phrases import counted
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import read_namespace
@@ -28,7 +28,7 @@ MAX_WORK = 200_000
 class _Missing(NamedTuple):
     """What the workers of a queue lack. `handler` or `namespace` is empty if it is not part of the cause."""
 
-    lack: Lack
+    lack: UnservedReason
     queue: str
     handler: str
     namespace: str
@@ -51,8 +51,8 @@ class _Search:
                 return
         for namespace, own in self._by_namespace(list(lanes), worker_groups):
             self.work += len(worker_groups)
-            if lack := lack_of(worker_groups, handler, namespace):
-                missing = _Missing(lack, queue, handler if lack is Lack.HANDLER else "", namespace)
+            if lack := unserved_reason(worker_groups, handler, namespace):
+                missing = _Missing(lack, queue, handler if lack is UnservedReason.HANDLER else "", namespace)
                 self.lanes.setdefault(missing, []).extend(own)
 
     def _by_namespace(self, lanes: list[bytes], worker_groups: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
@@ -91,7 +91,7 @@ def unserved_problems(
         stats = figures.stats(queue)
         return problem(
             "NO_WORKER",
-            _summary(_Missing(Lack.WORKER, queue, "", ""), counted(stats.ready, "run")),
+            _summary(_Missing(UnservedReason.WORKER, queue, "", ""), counted(stats.ready, "run")),
             f"Start a worker with `--queue {shlex.quote(queue)}`, or correct the jobs' queue.",
             since_ms=now_ms - stats.oldest_ready_age_ms,
             queue=queue,
@@ -103,7 +103,7 @@ def unserved_problems(
         # bound.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
         show = command_with_name("queue workers", one.queue)
-        if one.lack is Lack.NAMESPACE:
+        if one.lack is UnservedReason.NAMESPACE:
             return problem(
                 "NO_WORKER", summary, "Start a worker with a token for this namespace.", show, queue=one.queue
             )
@@ -111,7 +111,7 @@ def unserved_problems(
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
     namespaces, handlers = (
-        [one for one in search.lanes if one.lack is lack] for lack in (Lack.NAMESPACE, Lack.HANDLER)
+        [one for one in search.lanes if one.lack is lack] for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER)
     )
     return [
         *first_few(queues, no_worker, "queues without a worker", "queue list --busy"),
@@ -121,5 +121,5 @@ def unserved_problems(
 
 
 def _summary(one: _Missing, amount: str) -> str:
-    words = lack_words(*one) + (f" for the namespace {one.namespace}" if one.handler and one.namespace else "")
+    words = describe_unserved(*one) + (f" for the namespace {one.namespace}" if one.handler and one.namespace else "")
     return f"{words[0].upper()}{words[1:]}, which has {amount} waiting."

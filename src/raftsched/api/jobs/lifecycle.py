@@ -190,6 +190,8 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
         job = get_job(view, request.id)
         if job is None or gate.core.machine.level < levels.LEVEL_3:
             return ""
-        return content_types.suiting(job.profile.content_type, request.derived_content_type, request.payload)
+        return content_types.override_content_type(
+            job.profile.content_type, request.derived_content_type, request.payload
+        )
 
     return await gate.read(read_view, job_pb2.ReadOptions(linearizable=True), context)

@@ -9,7 +9,7 @@ from itertools import groupby
 
 from raftsched.api.schedules.recurrence import ticks_per_day
 from raftsched.model.cron import parse_cron
-from raftsched.model.left_out import left_out, may_leave_out
+from raftsched.model.left_out import excluded_by_calendars, may_exclude
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, range_over
@@ -53,11 +53,11 @@ def with_excluded_ticks(
     each_hour = sum(len(parse_cron(expression).seconds_of_hour) for expression in schedule.expressions)
     step_ms, each_step = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
     while reached_ms > from_ms and evaluated < MAX_TICKS:
-        is_near = may_leave_out(schedule, reached_ms - DAY_MS, reached_ms)
+        is_near = may_exclude(schedule, reached_ms - DAY_MS, reached_ms)
         before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (step_ms if is_near else DAY_MS))
-        if is_near and may_leave_out(schedule, reached_ms, before_ms):
+        if is_near and may_exclude(schedule, reached_ms, before_ms):
             evaluated += each_step
-            ticks_ms = [*left_out(schedule, reached_ms, before_ms), *ticks_ms]
+            ticks_ms = [*excluded_by_calendars(schedule, reached_ms, before_ms), *ticks_ms]
     items = _merged(page.items, ticks_ms)
     following = page.next
     if reached_ms > from_ms:

@@ -13,7 +13,7 @@ from raftsched.api.jobs.messages import optional_timestamp, timestamp
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.plans import Plan
-from raftsched.model.schedule_marks import Mark
+from raftsched.model.schedule_marks import Annotation
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, cron_schedule, or_empty
 from raftsched.store import keys
@@ -83,7 +83,7 @@ def runs_left(view: View, job: int, max_runs: int) -> int:
     return max(0, max_runs - int.from_bytes(runs or b""))
 
 
-def annotation_message(annotation: Mark) -> job_pb2.ScheduleMark:
+def annotation_message(annotation: Annotation) -> job_pb2.ScheduleMark:
     return job_pb2.ScheduleMark(
         kind=cast("job_pb2.ScheduleMarkKind", annotation.kind),
         time=timestamp(annotation.time_ms),

@@ -16,7 +16,7 @@ from raftsched.api.jobs.settings import DEFAULT_TIME_ZONE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.cron import parse_cron
-from raftsched.model.cron_input import every_ms, is_hashed, resolved
+from raftsched.model.cron_input import every_ms, is_hashed, resolve_expression
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import TickBatch, check_schedule, initial_ticks, recent_ticks
@@ -244,7 +244,7 @@ def _add_calendars(schedule: command_pb2.Schedule, calendars: Sequence[job_pb2.C
 
 def _resolved(expression: str, seed: str, field: str) -> str:
     try:
-        return resolved(expression, seed)
+        return resolve_expression(expression, seed)
     except InvalidField as error:
         error.field = field
         raise

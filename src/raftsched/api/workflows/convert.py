@@ -13,7 +13,7 @@ from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.schedules.recurrence import is_hashed_cron, no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.dag import indexed, ordered
+from raftsched.model.dag import topological_order, upstream_positions
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -104,8 +104,8 @@ def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str])
             field="nodes",
             limit=str(limits.EDGES_MAX_COUNT),
         )
-    upstreams = indexed(names, [node.depends_on for node in nodes], "nodes")
-    ordered(upstreams, names, "nodes")
+    upstreams = upstream_positions(names, [node.depends_on for node in nodes], "nodes")
+    topological_order(upstreams, names, "nodes")
     return upstreams
 
 

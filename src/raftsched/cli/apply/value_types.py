@@ -18,7 +18,7 @@ from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.amounts import read_count, read_duration_ms
 from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.cli.parsing.values import normalize_keyword
-from raftsched.model.spelling import meant_keys
+from raftsched.model.spelling import similar_keys
 
 _NULLS = ("~", "null", "Null", "NULL")
 _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
@@ -109,7 +109,7 @@ def _unknown_key_hint(key: str, known: Mapping[str, Collection[str]], given: Col
 
     `known` maps each allowed key to the keys of its nested table. `given` has the keys that the table already sets.
     """
-    if meant := [one for one in meant_keys(key, known) if one not in given]:
+    if meant := [one for one in similar_keys(key, known) if one not in given]:
         return f"did you mean {' or '.join(meant)}?"
     if len(parents := [one for one, inner in known.items() if key in inner]) == 1:
         return f"move it into {parents[0]}"

@@ -15,7 +15,7 @@ from pathlib import Path
 from raftsched.cli.crontab.file import Crontab, Entry, Remark, split_percent
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER
 from raftsched.client import JobSpec, OverlapPolicy, RetryPolicy
-from raftsched.model.cron_input import resolved
+from raftsched.model.cron_input import resolve_expression
 from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import check_cron, ticks_after
@@ -90,7 +90,7 @@ def plan(crontab: Crontab, options: ImportOptions) -> tuple[list[PlannedJob], li
         user = entry.user if entry.user is not None else options.user
         digest = _digest(entry, time_zone, user)
         try:
-            entry = replace(entry, expression=resolved(entry.expression, f"{options.source}:{digest}"))
+            entry = replace(entry, expression=resolve_expression(entry.expression, f"{options.source}:{digest}"))
             check_cron(entry.expression, time_zone)
         except RaftschedError as error:
             where = f"CRON_TZ {entry.time_zone}: " if error.field == "time_zone" else ""

@@ -19,10 +19,10 @@ from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import parse_time_option
 from raftsched.cli.schedules.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison
-from raftsched.model.cron_input import resolved
+from raftsched.model.cron_input import resolve_expression
 from raftsched.model.errors import RaftschedError
 from raftsched.model.phrases import counted
-from raftsched.model.plans import compared
+from raftsched.model.plans import compare_ticks
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.zones import zone
 
@@ -96,7 +96,7 @@ def _compare_locally(
     after_ms = round(after.timestamp() * 1000)
     try:
         old, new = (
-            local_plan(CronSchedule((resolved(expression, ""),), tz.key), after_ms)
+            local_plan(CronSchedule((resolve_expression(expression, ""),), tz.key), after_ms)
             for expression, tz in zip(expressions, zones, strict=True)
         )
         old_ms, new_ms = old.ticks(after_ms, count), new.ticks(after_ms, count)
@@ -105,7 +105,7 @@ def _compare_locally(
     return ScheduleComparison(
         ticks=tuple(
             ComparedTick(time=instant(time_ms), in_old=in_old, in_new=in_new)
-            for time_ms, in_old, in_new in compared(old_ms, new_ms, count)
+            for time_ms, in_old, in_new in compare_ticks(old_ms, new_ms, count)
         ),
         old=local_preview(old, after_ms, old_ms),
         new=local_preview(new, after_ms, new_ms),

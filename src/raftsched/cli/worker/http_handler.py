@@ -14,7 +14,7 @@ import aiohttp
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.messages.results import MAX_RESULT_BYTES
-from raftsched.model.http_answers import HEADER_MAX_BYTES, HEADERS_MAX, NOT_NOW, retry_after_ms
+from raftsched.model.http_answers import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
 from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
@@ -128,7 +128,9 @@ def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
     if status < HTTPStatus.BAD_REQUEST and "Location" in response.headers:
         detail = f"redirects are not followed; this one leads to {response.headers['Location'].partition('?')[0]}"
     heading = f"HTTP {status} {response.reason or ''}".rstrip()
-    is_retryable = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in NOT_NOW or "Retry-After" in response.headers
+    is_retryable = (
+        status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in RETRYABLE_STATUSES or "Retry-After" in response.headers
+    )
     return Report(
         truncate(f"{heading}: {detail}" if detail else heading),
         permanent=not is_retryable,

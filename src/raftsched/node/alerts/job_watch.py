@@ -183,7 +183,7 @@ class JobWatch:
                 if not self._book.is_muted(rule, now_ms):
                     facts = report.raised.add(namespace=message.namespace, rule=message.name, job_id=job)
                     facts.execution_id = since.execution
-                    facts.since_time.CopyFrom(alerts.stamp(since.time_ms))
+                    facts.since_time.CopyFrom(alerts.to_timestamp(since.time_ms))
         if not next_checks_ms:
             return
         if timer is not None and now_ms < timer.at_ms <= min(next_checks_ms):

@@ -172,10 +172,10 @@ def apply_record_delivery(context: ApplyContext, command: alerting_pb2.RecordDel
         return Done()
     delivery.attempt_count = command.attempt
     error = command.error[: alerts.ERROR_MAX_LENGTH]
-    delivery.attempts.add(time=alerts.stamp(context.now_ms), node=command.node, error=error)
+    delivery.attempts.add(time=alerts.to_timestamp(context.now_ms), node=command.node, error=error)
     del delivery.attempts[: -alerts.ATTEMPTS_KEPT]
     if error and command.retry_after_ms:
-        delivery.retry_time.CopyFrom(alerts.stamp(context.now_ms + command.retry_after_ms))
+        delivery.retry_time.CopyFrom(alerts.to_timestamp(context.now_ms + command.retry_after_ms))
     else:
         delivery.ClearField("retry_time")
         delivery.state = alert_pb2.DELIVERY_STATE_FAILED if error else alert_pb2.DELIVERY_STATE_DELIVERED

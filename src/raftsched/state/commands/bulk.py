@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels, limits
-from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, length
+from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, scan_length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
@@ -138,7 +138,7 @@ def _step_over_due_jobs(
     for count, job in enumerate(command.items):
         if budget.is_spent or count == STEP_ITEMS:
             break
-        if stored.passed < (rank := due_job_rank(action, job)) <= length(action):
+        if stored.passed < (rank := due_job_rank(action, job)) <= scan_length(action):
             stored.passed = rank
             fired = overdue_runs.fire(context, keys.pack_id(job), due_ms, after_execution=action.newest_id)
             changed += [job for execution in fired if _change(context, action, stored.status, execution)]
@@ -151,7 +151,7 @@ def _step_over_due_jobs(
 
 
 def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, action: bulk_pb2.BulkAction) -> Done:
-    if stored.passed >= length(action):
+    if stored.passed >= scan_length(action):
         _end(context, stored, bulk_pb2.BULK_STATE_DONE)
     else:
         _put(context, stored)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice, takewhile
 from typing import NamedTuple, TypeVar
 
-from raftsched.model.alert_words import add_words
+from raftsched.model.alert_words import add_text
 from raftsched.model.alerts import ms_of
 from raftsched.store.environment import View
 from raftsched.store.records import alert_rows
@@ -36,7 +36,7 @@ def get_channel(view: View, name: str) -> AlertChannel | None:
 def decode_delivery(value: bytes) -> AlertDelivery:
     delivery = AlertDelivery.FromString(value)
     if delivery.HasField("alert"):
-        add_words(delivery.alert)
+        add_text(delivery.alert)
     return delivery
 
 

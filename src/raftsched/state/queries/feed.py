@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import cast
 
-from raftsched.model.alert_words import add_words
+from raftsched.model.alert_words import add_text
 from raftsched.model.errors import FeedPositionLost
 from raftsched.state.queries.jobs import DEFAULT_NAME, jobs_of_name
 from raftsched.store import id_columns, keys
@@ -111,7 +111,7 @@ def _add_event(
             event.ids.add(job_id=job, execution_id=execution, count=length)
     if section.alert:
         event.alert.ParseFromString(section.alert)
-        add_words(event.alert)
+        add_text(event.alert)
 
 
 def _ranges_among(section: Section, jobs: frozenset[int]) -> list[tuple[int, int, int]]:

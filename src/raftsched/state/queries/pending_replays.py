@@ -6,7 +6,7 @@ succeeds, the job runs after all, so its state is not final yet.
 
 from collections import Counter
 
-from raftsched.model.dag import Rule, Verdict, judge
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import JobRecord, last_execution_row
 from raftsched.store import id_columns, keys, rows
@@ -38,7 +38,7 @@ def awaits_replay(view: View, job: JobRecord) -> bool:
             continue
         ends = Counter(outcome.ended for key, outcome in outcomes.items() if is_final[key])
         succeeded, failed, skipped = ends[Ended.SUCCEEDED], ends[Ended.FAILED], ends[Ended.SKIPPED]
-        verdict = judge(Rule(wait.rule), wait.total, succeeded=succeeded, failed=failed, skipped=skipped)
+        verdict = evaluate_rule(Rule(wait.rule), wait.total, succeeded=succeeded, failed=failed, skipped=skipped)
         may_unblock[path.pop()] = verdict is not Verdict.NEVER
     return may_unblock.get(first, False)
 

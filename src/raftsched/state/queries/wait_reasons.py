@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import suspicion
-from raftsched.model.handler_sets import HandlerSet, lack_of, lack_words
+from raftsched.model.handler_sets import HandlerSet, describe_unserved, unserved_reason
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import JobRecord, get_profile
@@ -36,5 +36,5 @@ def job_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, job: JobRecord
 
 
 def _lack_of_workers(worker_groups_of: WorkerGroupsOf, profile: command_pb2.Profile) -> str:
-    lack = lack_of(worker_groups_of(profile.queue), profile.handler, profile.namespace)
-    return lack_words(lack, profile.queue, profile.handler, profile.namespace) if lack else ""
+    lack = unserved_reason(worker_groups_of(profile.queue), profile.handler, profile.namespace)
+    return describe_unserved(lack, profile.queue, profile.handler, profile.namespace) if lack else ""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, islice
 
-from raftsched.model.dag import Rule, Verdict, judge
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.backfills import pending_among
@@ -228,7 +228,7 @@ class Graph:
         if not own.ended or not own.is_unstarted:
             return False
         rule = Rule(node.wait.rule)
-        verdict = judge(rule, node.wait.total, succeeded=own.succeeded, failed=own.failed, skipped=own.skipped)
+        verdict = evaluate_rule(rule, node.wait.total, succeeded=own.succeeded, failed=own.failed, skipped=own.skipped)
         return verdict is not Verdict.NOT_YET
 
     def _unreached(self, node: GraphNode, time_ms: int) -> Cell:

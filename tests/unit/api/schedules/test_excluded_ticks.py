@@ -11,7 +11,7 @@ from raftsched.api.schedules import excluded_ticks as excluded_ticks
 from raftsched.client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.calendars import Calendar, CalendarUse
-from raftsched.model.left_out import left_out, may_leave_out
+from raftsched.model.left_out import excluded_by_calendars, may_exclude
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import ticks_after
@@ -129,11 +129,11 @@ def test_every_tick_either_runs_or_is_excluded() -> None:
     schedule = CronSchedule(bare.expressions, bare.time_zone, calendars=(CalendarUse(closed),))
     until_ms = START_MS + 5 * DAY_MS
     ran = ticks_after(schedule, START_MS - 1, count=10_000, until_ms=until_ms - 1)
-    gone = list(left_out(schedule, START_MS, until_ms))
+    gone = list(excluded_by_calendars(schedule, START_MS, until_ms))
     assert sorted([*ran, *gone]) == ticks_after(bare, START_MS - 1, count=10_000, until_ms=until_ms - 1)
     assert len(gone) == 3 * 5 + 3 * 24
-    assert may_leave_out(schedule, window[0], window[0] + 1)
-    assert not may_leave_out(schedule, until_ms + DAY_MS, until_ms + 2 * DAY_MS)
+    assert may_exclude(schedule, window[0], window[0] + 1)
+    assert not may_exclude(schedule, until_ms + DAY_MS, until_ms + 2 * DAY_MS)
 
 
 async def test_a_long_closure_is_listed_in_several_pages(api: Api) -> None:

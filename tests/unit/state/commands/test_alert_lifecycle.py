@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.model import alerts, levels
-from raftsched.model.alert_words import add_words
+from raftsched.model.alert_words import add_text
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts import summary_watch
 from raftsched.node.alerts.job_watch import JobWatch
@@ -50,7 +50,7 @@ def discard(node: Node, *executions: int) -> None:
 
 def last_message(node: Node) -> str:
     _, value = next(alert_rows.scan_back(node.machine.view(), alert_rows.RESOLVED))
-    return add_words(Alert.FromString(value)).message
+    return add_text(Alert.FromString(value)).message
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1), (1, 3, 2)])
@@ -150,9 +150,9 @@ def test_an_alert_names_the_step_and_its_workflow(node: Node) -> None:
     graph.create([[]], names=["prices"])
     graph.finish(1, fail=True)
     (alert,) = (Alert.FromString(one.SerializeToString()) for one in node.machine.alerts.open.values())
-    assert add_words(alert).message == "Step prices of the workflow 1 has a dead letter."
+    assert add_text(alert).message == "Step prices of the workflow 1 has a dead letter."
     alert.workflow_name = "daily-import"
-    assert add_words(alert).message == "Step prices of the workflow daily-import has a dead letter."
+    assert add_text(alert).message == "Step prices of the workflow daily-import has a dead letter."
 
 
 @pytest.mark.parametrize("kind", OVERDUE_KINDS)

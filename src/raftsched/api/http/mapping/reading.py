@@ -9,7 +9,7 @@ from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_
 from raftsched.api.http.problems import Place, invalid
 from raftsched.descriptors import is_list
 from raftsched.model import content_types
-from raftsched.model.spelling import meant_keys
+from raftsched.model.spelling import similar_keys
 
 # The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
 MAX_OBJECTS_IN_LIST = 100_000
@@ -78,7 +78,7 @@ def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) ->
 
 
 def unknown_key(key: str, known: Iterable[str]) -> str:
-    if similar := meant_keys(key, known):
+    if similar := similar_keys(key, known):
         return f"is not known; did you mean {similar[0]}?"
     return f"is not known; the choices are {', '.join(known) or 'none'}"
 

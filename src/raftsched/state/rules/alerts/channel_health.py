@@ -41,7 +41,7 @@ def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertD
         elif health.state == alert_pb2.CHANNEL_STATE_STOPPED:
             health.refused_number = delivery.number
         elif record.channel_wait_ms:
-            health.retry_time.CopyFrom(alerts.stamp(context.now_ms + record.channel_wait_ms))
+            health.retry_time.CopyFrom(alerts.to_timestamp(context.now_ms + record.channel_wait_ms))
     _save(context, record.channel, health)
 
 

@@ -126,7 +126,7 @@ def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, off
         delay_ms = _start_delay_ms(context, job_row, one, offset)
         if delay_ms is None or delay_ms <= rule.threshold_ms:
             return None
-        facts.since_time.CopyFrom(alerts.stamp(context.now_ms - delay_ms))
+        facts.since_time.CopyFrom(alerts.to_timestamp(context.now_ms - delay_ms))
     elif rule.message.kind == ALERT_KIND_REPEATED_FAILURES:
         job_key, needed = keys.pack_id(execution.job), rule.message.failures
         earlier = job_history.newest_first(context.writer, job_key, execution.previous, needed - execution.failures)

@@ -53,7 +53,7 @@ def _count(context: ApplyContext, rule: Rule) -> None:
 def _open(context: ApplyContext, alert: Alert) -> None:
     writer, table = context.writer, context.tables.alerts
     alert.id = 1 + int.from_bytes(writer.get(table, alert_rows.RAISED) or b"")
-    alert.raise_time.CopyFrom(alerts.stamp(context.now_ms))
+    alert.raise_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     writer.put(table, alert_rows.RAISED, keys.pack_id(alert.id))
     writer.put(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule), alert.SerializeToString())
     context.alerts.add(alert)
@@ -73,7 +73,7 @@ def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert
         alert.end = end
     writer, table = context.writer, context.tables.alerts
     context.alerts.remove(alert)
-    alert.resolve_time.CopyFrom(alerts.stamp(context.now_ms))
+    alert.resolve_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     writer.delete(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule))
     number = alert_rows.next_number(writer, alert_rows.RESOLVED)
     writer.put(table, alert_rows.RESOLVED + keys.pack_id(number), alert.SerializeToString())
@@ -106,7 +106,7 @@ def enqueue(context: ApplyContext, delivery: AlertDelivery) -> None:
     writer, table = context.writer, context.tables.alerts
     delivery.number = alert_rows.next_number(writer, alert_rows.deliveries_of(delivery.channel))
     delivery.state = alert_pb2.DELIVERY_STATE_PENDING
-    delivery.create_time.CopyFrom(alerts.stamp(context.now_ms))
+    delivery.create_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     save_delivery(context, delivery)
     if delivery.number > alerts.DELIVERIES_KEPT:
         oldest = alert_rows.delivery(delivery.channel, delivery.number - alerts.DELIVERIES_KEPT)

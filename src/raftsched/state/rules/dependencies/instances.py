@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict
-from raftsched.model.dag import judge as judge_rule
+from raftsched.model.dag import evaluate_rule as judge_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import kept_instances, suppression
 from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_tick_propagating

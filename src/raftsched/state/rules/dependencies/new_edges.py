@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.dag import Rule, ordered
+from raftsched.model.dag import Rule, topological_order
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
@@ -89,7 +89,7 @@ def check(
     if any(inside.values()):
         by_position = [inside.get(number, []) for number in range(len(command.jobs))]
         names = command.nodes or [f"jobs[{number}]" for number in range(len(command.jobs))]
-        order = [number for number in ordered(by_position, names, "jobs") if number in rules]
+        order = [number for number in topological_order(by_position, names, "jobs") if number in rules]
     recurring = {number for number, job in enumerate(command.jobs) if job.schedule}
     for number in order:
         if not upstreams.recurring.isdisjoint(outside[number]) or not recurring.isdisjoint(inside[number]):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from raftsched.model import levels
-from raftsched.model.dag import Rule, Verdict, judge
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.dependencies import instances, kept_instances
@@ -202,7 +202,9 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
     wait = Wait.unpack(head.ljust(wait_bytes))
     if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):
         return 0
-    return 1 if judge(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total
+    return (
+        1 if evaluate_rule(Rule(wait.rule), wait.total, succeeded=1, failed=0, skipped=0) is Verdict.MET else wait.total
+    )
 
 
 def _load_counts(context: ApplyContext, targets: dict[bytes, _Target], successes: Sequence[_Success]) -> None:

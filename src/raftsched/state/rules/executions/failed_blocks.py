@@ -16,7 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, failures, lease_blocks, run_times
-from raftsched.state.rules.executions.transitions import BURY, FAIL
+from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns, groups
@@ -84,7 +84,7 @@ def _failed(
         for one, retry_ms in policy.by_retry_time(whole, first_began_ms):
             if retry_ms == _TOO_LATE:
                 continue
-            steps, changed_ms = (BURY, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
+            steps, changed_ms = (DEAD_LETTER, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
             start = bisect_left(asked, one.first)
             stop = start + one.count
             yield one.failed(

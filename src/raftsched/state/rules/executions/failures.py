@@ -15,7 +15,7 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
-from raftsched.state.rules.executions.transitions import BURY, FAIL, LOSE, SNOOZE
+from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
@@ -300,7 +300,7 @@ def _make_dead_letter(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
 ) -> None:
     """Writes the execution as DEAD_LETTER, adds it to the dead-letter index, and reports its completion."""
-    status = BURY[execution_row[_STATUS]]
+    status = DEAD_LETTER[execution_row[_STATUS]]
     execution_row = rows.changed_execution(
         execution_row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
     )

@@ -7,14 +7,14 @@ illegal in that state.
 from raftsched.model.errors import IllegalTransition
 from raftsched.model.transitions import (
     BEGAN_AND_FAILED,
-    BEGAN_AND_FAILED_FOR_GOOD,
+    BEGAN_AND_FAILED_PERMANENTLY,
     BEGAN_AND_SNOOZED,
     BEGAN_AND_SUCCEEDED,
-    FAILED_FOR_GOOD,
+    FAILED_PERMANENTLY,
     TERMINAL,
     Event,
     ExecutionState,
-    follow,
+    state_after,
 )
 
 
@@ -24,7 +24,7 @@ def _steps(*paths: tuple[Event, ...]) -> dict[int, bytes]:
     for state in ExecutionState:
         for path in paths:
             try:
-                steps[int(state)] = bytes((follow(state, path),))
+                steps[int(state)] = bytes((state_after(state, path),))
                 break
             except IllegalTransition:
                 continue
@@ -44,7 +44,7 @@ SUCCEED = _steps(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
 FAIL = _steps(BEGAN_AND_FAILED, (Event.FAIL,))
 SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
 # BURY makes a dead letter: after the last attempt, or while the execution waits in the ready queue.
-BURY = _steps(BEGAN_AND_FAILED_FOR_GOOD, FAILED_FOR_GOOD, (Event.BURY,))
+DEAD_LETTER = _steps(BEGAN_AND_FAILED_PERMANENTLY, FAILED_PERMANENTLY, (Event.DEAD_LETTER,))
 RETRY = _steps((Event.RETRY_DUE,))
 LOSE = _steps((Event.LEASE_LOST,))
 RELEASE = _steps((Event.RELEASE,))

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.bulk_kinds import length
+from raftsched.model.bulk_kinds import scan_length
 from raftsched.model.errors import BulkActionNotFound, IdempotencyConflict
 from raftsched.store import keys
 from raftsched.store.environment import Reader, View
@@ -28,7 +28,7 @@ def with_progress(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
     elif action.expected:
         action.progress = min(1.0, (action.changed + action.refused) / action.expected)
     elif action.newest_id:
-        action.progress = stored.passed / length(action)
+        action.progress = stored.passed / scan_length(action)
     return action
 
 

@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.dag import Rule, Verdict, judge
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.store import id_columns, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.graphs import Graph
@@ -30,7 +30,7 @@ class Model:
 
     def verdict(self, number: int) -> Verdict:
         outcomes = [self.outcome(upstream) for upstream in self.upstreams[number]]
-        return judge(
+        return evaluate_rule(
             self.rules[number],
             len(outcomes),
             succeeded=outcomes.count(S),
@@ -206,7 +206,7 @@ class TickModel:
         ):
             self.begun.add((number, tick))
         begun = (number, tick) in self.begun
-        verdict = judge(
+        verdict = evaluate_rule(
             self.rules[number],
             len(outcomes),
             succeeded=outcomes.count(S),
