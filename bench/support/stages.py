@@ -23,7 +23,7 @@ _STAGES: Sequence[tuple[str, str]] = (
     (r"\(raftsched/raft/log", "log"),
     (r"\(raftsched/raft/(tcp_peers|peer_\w+)\.py", "peer connections"),
     (r"\(raftsched/raft/", "Raft"),
-    (r"\(raftsched/dispatch/(lease_encoding|worker_\w+)\.py", "worker streams"),
+    (r"\(raftsched/dispatch/worker_\w+\.py", "worker streams"),
     (r"\(raftsched/dispatch/", "pumps"),
     (r"\(raftsched/(api|node)/", "core thread and API"),
     (r"\(raftsched/client/", "SDK"),

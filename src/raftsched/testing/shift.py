@@ -67,11 +67,11 @@ class Shift:
 
     async def open(self) -> None:
         worker = self._worker
-        hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.wanted)
+        hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.hello_names)
         check_hello(hello)
         self._node.core.is_hurried = True
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
-        welcome = self._stream.outbox.get_nowait()
+        welcome = self._stream.send_queue.get_nowait()
         assert welcome is not None
         self._session = Session(
             welcome.welcome,
@@ -107,7 +107,7 @@ class Shift:
         self._made.set()
         await self._pool.wait_idle()
         self._made.clear()
-        self._session.outbox.flush()
+        self._session.ack_buffer.flush()
         await self._until_quiet()
         context, failure, error = call.context, self._failure, None
         if failure is not None and not failure.snooze:
@@ -140,7 +140,7 @@ class Shift:
             for carrier in self._carriers:
                 carrier.cancel()
             self._stream.closed()
-            self._session.outbox.close()
+            self._session.ack_buffer.close()
             self._node.core.is_hurried = False
             await self._pool.close()
             # Closing the stream has woken the core, which settles in the loop's next turn.
@@ -154,7 +154,9 @@ class Shift:
                 if carrier.done():
                     carrier.result()
             is_beginning = self._pool.unfinished and self._call is None
-            if not (is_beginning or self._node.core.is_busy or self._sending.qsize() or self._stream.outbox.qsize()):
+            if not (
+                is_beginning or self._node.core.is_busy or self._sending.qsize() or self._stream.send_queue.qsize()
+            ):
                 return
 
     async def _carry_up(self) -> None:
@@ -163,7 +165,7 @@ class Shift:
 
     async def _carry_down(self) -> None:
         while True:
-            message = await self._stream.outbox.get()
+            message = await self._stream.send_queue.get()
             if self._stream.refusal is not None:
                 raise self._stream.refusal
             if message is None:
@@ -171,7 +173,7 @@ class Shift:
             if message.HasField("lease_batch"):
                 self._take(message.lease_batch)
             elif message.HasField("confirm"):
-                self._session.outbox.confirm(self, message.confirm)
+                self._session.ack_buffer.confirm(self, message.confirm)
             elif message.HasField("cancel_execution"):
                 self._session.cancel(self, message.cancel_execution)
 

@@ -232,8 +232,8 @@ def test_a_lease_that_selects_several_times_splits_segments_only_once(
     create_mixed(node, 1_000)
     node.fire(1_000)
     lease = command_pb2.Lease(session=session, queues=[QUEUE], limit=500, payload_bytes_limit=300)
-    loosen = table.Executions._loosen
-    with mock.patch.object(table.Executions, "_loosen", autospec=True, side_effect=loosen) as loosening:
+    loosen = table.Executions._convert_to_rows
+    with mock.patch.object(table.Executions, "_convert_to_rows", autospec=True, side_effect=loosen) as loosening:
         assert 0 < len(node.want(Leased, lease).executions) < 500
     assert loosening.call_count == 1
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
 from raftsched.client import Client, DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
-from raftsched.dispatch.lease_encoding import lease_batch
+from raftsched.dispatch.worker_messages import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import RetryPolicy
-from raftsched.dispatch.lease_encoding import lease_batch
+from raftsched.dispatch.worker_messages import lease_batch
 from tests.unit.api.harness import Harness
 
 

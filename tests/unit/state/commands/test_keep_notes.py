@@ -2,8 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.lease_encoding import lease_batch
-from raftsched.dispatch.worker_messages import note_commands
+from raftsched.dispatch.worker_messages import lease_batch, note_commands
 from raftsched.internal.v1.command_pb2 import CloseSession, DeleteJob, KeepNotes, RetryNow
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, ProtocolViolation

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.lease_encoding import lease_batch
+from raftsched.dispatch.worker_messages import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Done, JobChanged, Leased, Reclaimed, Rejected
