@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 
-from raftsched.model.instants import TickSearch
 from raftsched.model.limits import CATCH_UP_MAX, SECOND_MS
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import BATCH_MAX_CANDIDATES
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import ZoneData
 
 # The most ticks to evaluate in one slice, which takes about 10 ms of the core thread.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from raftsched.model.phrases import moment
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import next_interval_tick, ticks_after
-from raftsched.model.schedule_marks import Annotation, annotations_between
+from raftsched.model.schedule_annotations import Annotation, annotations_between
 from raftsched.model.schedule_words import cron_words, interval_words
 from raftsched.model.zones import TICKS_END_MS
 

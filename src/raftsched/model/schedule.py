@@ -8,9 +8,9 @@ from itertools import takewhile
 
 from raftsched.model.cron import parse_cron
 from raftsched.model.errors import InvalidField
-from raftsched.model.instants import TickSearch
 from raftsched.model.limits import CLOCK_SKEW_MS, DAY_MS
 from raftsched.model.recurrence import CronSchedule
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import TZDATA, ZoneData, zone
 
 # A new schedule's table: enough for a minutely job to last until the table is extended, long after one heartbeat.

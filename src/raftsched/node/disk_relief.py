@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from raftsched.model import disk_room
+from raftsched.model import disk_capacity
 from raftsched.store.environment import Store
 from raftsched.store.files import disk_space
 
@@ -51,13 +51,13 @@ class DiskRelief:
         """
         if now_s < self._due_s:
             return False
-        if wanted := disk_room.bytes_to_release(free, reusable, reserve):
+        if wanted := disk_capacity.bytes_to_release(free, reusable, reserve):
             self._commit()
         try:
             if wanted and self._store.release_free_pages(wanted, within_s=RELEASE_WITHIN_S):
                 self._pause_s = 0.0
                 return True
-            if (size := disk_room.ballast_size(free, reusable, reserve)) and not self._ballast.exists():
+            if (size := disk_capacity.ballast_size(free, reusable, reserve)) and not self._ballast.exists():
                 disk_space.allocate(self._ballast, size)
         except OSError as error:
             logger.warning("cannot reserve or release disk space in %s: %s", self._ballast.parent, error)

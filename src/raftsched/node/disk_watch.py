@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 import lmdb
 
 from raftsched.dispatch.cluster_view import DiskView
-from raftsched.model import disk_room
+from raftsched.model import disk_capacity
 from raftsched.model.errors import DisksNearlyFull, RaftschedError
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.store.environment import Store
@@ -42,7 +42,7 @@ class DiskReading(NamedTuple):
     """One measurement, in bytes.
 
     `usable_bytes` is the usable space: the disk's free space plus some of the free space inside the node's own files
-    (model/disk_room.py). `reserve` is the threshold below which the disk is low.
+    (model/disk_capacity.py). `reserve` is the threshold below which the disk is low.
     """
 
     free: int
@@ -131,12 +131,12 @@ class DiskWatch:
         except (OSError, lmdb.Error, RaftschedError):
             # The last measurement stays in effect. A persistent fault also hits the writer, which reports it.
             return
-        reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
-        room = disk_room.usable_bytes(usage.free, reusable + ballast)
+        reserve = disk_capacity.default_reserve(usage.total) if self._reserve is None else self._reserve
+        room = disk_capacity.usable_bytes(usage.free, reusable + ballast)
         self.reading = DiskReading(usage.free, room, reserve)
-        is_short = disk_room.is_short(room, reserve, was_short=self.low_space_bytes is not None)
+        is_short = disk_capacity.is_short(room, reserve, was_short=self.low_space_bytes is not None)
         self.low_space_bytes = room if is_short else None
-        self.full_disk = DiskView(room, reserve) if disk_room.is_nearly_short(room, usage.total, reserve) else None
+        self.full_disk = DiskView(room, reserve) if disk_capacity.is_nearly_short(room, usage.total, reserve) else None
         if self._relief and self._relief.step(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
             self._due_s = now_s + RELEASE_EVERY_S
 

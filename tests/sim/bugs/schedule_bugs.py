@@ -7,8 +7,8 @@ from unittest import mock
 
 from raftsched.api.schedules import calendar_service
 from raftsched.dispatch.fire_ahead import FireAhead
-from raftsched.model.instants import TickSearch
 from raftsched.model.retention import RetentionSettings
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import fire, restamp, retention, update
 from raftsched.state.context import ApplyContext

@@ -21,7 +21,7 @@ from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, Ver
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import DisksNearlyFull, NoQuorum, RaftschedError
-from raftsched.model.instants import TickSearch
+from raftsched.model.tick_search import TickSearch
 from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Rejected, Result, SessionOpened
 from raftsched.store import id_columns, keys

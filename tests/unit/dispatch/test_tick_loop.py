@@ -13,9 +13,9 @@ from raftsched.dispatch.tick_loop import (
     TickLoop,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.instants import SEARCH_MAX
 from raftsched.model.limits import CATCH_UP_MAX, YEAR_MS
 from raftsched.model.schedule import EXTEND_TICKS
+from raftsched.model.tick_search import SEARCH_MAX
 from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done

@@ -22,7 +22,7 @@ from raftsched.api.alerts.mail import SmtpSession
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.http.mapping.writing import document_of
-from raftsched.model import alerts, http_answers
+from raftsched.model import alerts, http_responses
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
@@ -34,7 +34,7 @@ _PROSE_FIELDS = ("message", "next_step")
 _LONGEST_RETRY_AFTER_MS = DAY_MS
 # The statuses that make the whole channel back off. Standard Webhooks includes the gateway errors among them.
 _NOT_NOW = (
-    *http_answers.RETRYABLE_STATUSES,
+    *http_responses.RETRYABLE_STATUSES,
     HTTPStatus.BAD_GATEWAY,
     HTTPStatus.SERVICE_UNAVAILABLE,
     HTTPStatus.GATEWAY_TIMEOUT,
@@ -115,9 +115,9 @@ class Sender:
             asyncio.timeout(TIMEOUT_S),
             aiohttp.ClientSession(
                 auto_decompress=False,
-                max_line_size=http_answers.HEADER_MAX_BYTES,
-                max_field_size=http_answers.HEADER_MAX_BYTES,
-                max_headers=http_answers.HEADERS_MAX,
+                max_line_size=http_responses.HEADER_MAX_BYTES,
+                max_field_size=http_responses.HEADER_MAX_BYTES,
+                max_headers=http_responses.HEADERS_MAX,
             ) as session,
             session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls, proxy=proxy) as response,
         ):
@@ -146,6 +146,6 @@ def _outcome_of(status: int, headers: Mapping[str, str]) -> Outcome:
     if status == HTTPStatus.GONE:
         return Outcome(Verdict.CHANNEL_REFUSED, f"HTTP {status}")
     advice = ": redirects are not followed; give the channel the final URL" if 300 <= status < 400 else ""
-    asked_ms = min(http_answers.retry_after_ms(headers, datetime.now(UTC)), _LONGEST_RETRY_AFTER_MS)
+    asked_ms = min(http_responses.retry_after_ms(headers, datetime.now(UTC)), _LONGEST_RETRY_AFTER_MS)
     verdict = Verdict.NOT_NOW if asked_ms or status in _NOT_NOW else Verdict.FAILED
     return Outcome(verdict, f"HTTP {status}{advice}", asked_ms)

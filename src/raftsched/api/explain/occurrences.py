@@ -8,7 +8,7 @@ from raftsched.api.explain.context import ExplainContext, command_with_name, mak
 from raftsched.api.explain.executions import LATE_CAUSES, LATE_REMEDY, explain_execution
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
-from raftsched.model.schedule_marks import AnnotationKind
+from raftsched.model.schedule_annotations import AnnotationKind
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.rules.occurrences.calendars import calendar_finder

@@ -8,7 +8,7 @@ from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.schedules.preview import annotation_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.phrases import sentence
-from raftsched.model.schedule_marks import change_words, clock_change_annotations, clock_changes
+from raftsched.model.schedule_annotations import change_words, clock_change_annotations, clock_changes
 from raftsched.model.schedule_words import cron_words
 from raftsched.model.zones import Span
 from raftsched.state.memory.catalog import MOST_INTERNED

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from raftsched.api.schedules.recurrence import ticks_per_day
+from raftsched.model.calendar_exclusions import excluded_by_calendars, may_exclude
 from raftsched.model.cron import parse_cron
-from raftsched.model.left_out import excluded_by_calendars, may_exclude
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, range_over

@@ -13,7 +13,7 @@ from raftsched.api.jobs.messages import optional_timestamp, timestamp
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.plans import Plan
-from raftsched.model.schedule_marks import Annotation
+from raftsched.model.schedule_annotations import Annotation
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, cron_schedule, or_empty
 from raftsched.store import keys

@@ -14,7 +14,7 @@ import aiohttp
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.messages.results import MAX_RESULT_BYTES
-from raftsched.model.http_answers import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
+from raftsched.model.http_responses import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
 from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")

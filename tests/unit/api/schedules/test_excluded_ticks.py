@@ -10,8 +10,8 @@ from google.protobuf.field_mask_pb2 import FieldMask
 from raftsched.api.schedules import excluded_ticks as excluded_ticks
 from raftsched.client import Client
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.calendar_exclusions import excluded_by_calendars, may_exclude
 from raftsched.model.calendars import Calendar, CalendarUse
-from raftsched.model.left_out import excluded_by_calendars, may_exclude
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import ticks_after

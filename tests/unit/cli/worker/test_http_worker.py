@@ -15,7 +15,7 @@ import pytest
 from raftsched.cli.worker.http_handler import _cause
 from raftsched.cli.worker.http_worker import HttpWorker
 from raftsched.client import Execution, ExecutionState, RetryPolicy, SyncClient
-from raftsched.model.http_answers import retry_after_ms
+from raftsched.model.http_responses import retry_after_ms
 from tests.cluster.processes import Process
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import DEADLINE_S, until

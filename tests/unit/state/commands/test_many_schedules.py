@@ -10,9 +10,9 @@ import pytest
 from raftsched.dispatch.ports import OnResult
 from raftsched.dispatch.tick_loop import REPLACE_EACH_MS, REPLACE_MARGIN_MS, TickLoop
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.instants import TickSearch
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import initial_ticks, ticks_after
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import TZDATA, Span, ZoneData, spans_of_year
 from raftsched.state.rules.occurrences.calendars import tick_rules
 from raftsched.store import keys, rows

@@ -9,7 +9,7 @@ from raftsched.model.calendars import CalendarUse, calendar_of, day_number
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import ticks_after
-from raftsched.model.schedule_marks import AnnotationKind, annotations_between
+from raftsched.model.schedule_annotations import AnnotationKind, annotations_between
 
 # A past year, whose rules no release of the tz database changes.
 START_MS = day_number("2021-01-01") * DAY_MS

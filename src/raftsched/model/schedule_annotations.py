@@ -8,9 +8,9 @@ from itertools import groupby, islice, takewhile
 
 from raftsched.model.cron import DAY_S, parse_cron
 from raftsched.model.durations import format_duration
-from raftsched.model.instants import TickSearch
 from raftsched.model.phrases import moment, sentence, time_of_day
 from raftsched.model.recurrence import CronSchedule, Exclusion, Fold, Gap
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, Span, spans_of_year, year_bounds_s, year_of, zone
 
 MAX_ANNOTATIONS = 1_000

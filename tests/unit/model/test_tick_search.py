@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 
 from raftsched.model.calendars import Calendar, CalendarUse, calendar_of
 from raftsched.model.cron import parse_cron
-from raftsched.model.instants import SEARCH_MAX, TickSearch
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import EXTEND_TICKS, TickBatch, initial_ticks, more_ticks, ticks_after
+from raftsched.model.tick_search import SEARCH_MAX, TickSearch
 from raftsched.model.zones import TZDATA, Span, zone_names
 from raftsched.model.zones import zone as load_zone
 

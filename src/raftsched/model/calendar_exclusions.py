@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from raftsched.model.instants import TickSearch
 from raftsched.model.limits import DAY_MS
 from raftsched.model.recurrence import CronSchedule
+from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import zone
 
 _MARGIN_DAYS = 1
