@@ -6,7 +6,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.django.application import app
-from raftsched.django.connections import LookAfterConnections
+from raftsched.django.connections import ConnectionMiddleware
 from raftsched.django.settings import settings
 
 
@@ -26,6 +26,6 @@ class RaftschedConfig(AppConfig):
         # Tests that change INSTALLED_APPS make Django call this method again.
         if not isinstance(app.sender, TransactionSender):
             app.sender = TransactionSender()
-            app.middleware(LookAfterConnections)
+            app.middleware(ConnectionMiddleware)
             app.on_process_start(django.setup)
         autodiscover_modules(*chosen.modules)

@@ -67,14 +67,14 @@ class RaftschedBackend(BaseTaskBackend):
     def get_result(self, result_id: str) -> TaskResult[..., Any]:
         """A job that waits for a commit or a relay is READY. Raises TaskResultDoesNotExist and RaftschedError."""
         # This module needs the outbox's model, and the backend is made as soon as any module defines a task.
-        from raftsched.django.sending import held_back_job
+        from raftsched.django.sending import deferred_job
 
         if not _RESULT_ID.fullmatch(str(result_id)):
             raise TaskResultDoesNotExist(result_id)
         # A relay registers a job before it deletes the row, so a look in this order misses no job.
-        held_back = held_back_job(job_name(result_id))
-        if held_back is not None:
-            return _result_of(unregistered_job(held_back))
+        deferred = deferred_job(job_name(result_id))
+        if deferred is not None:
+            return _result_of(unregistered_job(deferred))
         try:
             job = app.client.get_by_name(job_name(result_id), linearizable=True)
         except (JobNotFound, UnknownName):

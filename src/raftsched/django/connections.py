@@ -20,27 +20,27 @@ logger = logging.getLogger(__name__)
 
 OUTAGE_SNOOZE_S = 2.0
 # At most so many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
-MOST_KEEPERS = 10
-_QUIET_S = 10.0
+MAX_PERSISTENT_THREADS = 10
+_WARNING_INTERVAL_S = 10.0
 
-_keepers: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
-_keepers_lock = threading.Lock()
+_persistent_threads: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
+_persistent_threads_lock = threading.Lock()
 # The latest executions that lost their connection to a database that answers.
-_cut_off: deque[int] = deque(maxlen=1_000)
-_quiet_until_s: dict[str, float] = {}
+_snoozed_once: deque[int] = deque(maxlen=1_000)
+_next_warning_s: dict[str, float] = {}
 
 
-class LookAfterConnections:
+class ConnectionMiddleware:
     """The middleware that treats an attempt as Django treats a request."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         # Connections that are in a transaction before the attempt belong to a test.
-        self._foreign: list[BaseDatabaseWrapper] = []
+        self._test_connections: list[BaseDatabaseWrapper] = []
 
     def __enter__(self) -> None:
-        self._foreign = [connection for connection in _opened() if connection.in_atomic_block]
-        for connection in self._own():
+        self._test_connections = [connection for connection in _opened() if connection.in_atomic_block]
+        for connection in self._attempt_connections():
             connection.close_if_unusable_or_obsolete()
             # The first query then replaces a connection that has died since the last attempt.
             connection.health_check_enabled = True
@@ -67,14 +67,14 @@ class LookAfterConnections:
         async with self._own_thread:
             await sync_to_async(self._finish)(error, may_keep=False)
 
-    def _own(self) -> list[BaseDatabaseWrapper]:
-        return [connection for connection in _opened() if connection not in self._foreign]
+    def _attempt_connections(self) -> list[BaseDatabaseWrapper]:
+        return [connection for connection in _opened() if connection not in self._test_connections]
 
     def _finish(self, error: BaseException | None, *, may_keep: bool) -> None:
         try:
             snooze_for_outage(self._context, error)
         finally:
-            for connection in self._own():
+            for connection in self._attempt_connections():
                 _release(connection, may_keep=may_keep)
 
 
@@ -86,12 +86,12 @@ def snooze_for_outage(context: Context, error: BaseException | None) -> None:
     if not isinstance(error, OperationalError | InterfaceError):
         return
     for connection in filter(_is_lost, _opened()):
-        if _answers(connection):
-            if context.execution_id in _cut_off:
+        if _is_reachable(connection):
+            if context.execution_id in _snoozed_once:
                 continue
-            _cut_off.append(context.execution_id)
+            _snoozed_once.append(context.execution_id)
         reason = f"the database {connection.alias!r} is away: {error}"
-        _warn_now_and_then(connection.alias, reason)
+        _warn_rate_limited(connection.alias, reason)
         raise Snooze(OUTAGE_SNOOZE_S, reason) from error
 
 
@@ -106,7 +106,7 @@ def _is_lost(connection: BaseDatabaseWrapper) -> bool:
     return connection.connection is None or not connection.is_usable()
 
 
-def _answers(connection: BaseDatabaseWrapper) -> bool:
+def _is_reachable(connection: BaseDatabaseWrapper) -> bool:
     _close(connection)
     try:
         # After a restart, psycopg's pool is full of dead connections.
@@ -118,11 +118,11 @@ def _answers(connection: BaseDatabaseWrapper) -> bool:
     return connection.is_usable()
 
 
-def _warn_now_and_then(alias: str, reason: str) -> None:
+def _warn_rate_limited(alias: str, reason: str) -> None:
     """A whole backlog may be put off within seconds."""
     now_s = time.monotonic()
-    if now_s >= _quiet_until_s.get(alias, now_s):
-        _quiet_until_s[alias] = now_s + _QUIET_S
+    if now_s >= _next_warning_s.get(alias, now_s):
+        _next_warning_s[alias] = now_s + _WARNING_INTERVAL_S
         logger.warning("executions are put off, because %s", reason)
 
 
@@ -146,7 +146,7 @@ def _close(connection: BaseDatabaseWrapper) -> None:
 
 def _may_keep() -> bool:
     thread = threading.current_thread()
-    with _keepers_lock:
-        if len(_keepers) < MOST_KEEPERS:
-            _keepers.add(thread)
-        return thread in _keepers
+    with _persistent_threads_lock:
+        if len(_persistent_threads) < MAX_PERSISTENT_THREADS:
+            _persistent_threads.add(thread)
+        return thread in _persistent_threads

@@ -28,14 +28,14 @@ class _Rows:
 
     failures = (OperationalError, InterfaceError)
 
-    def claim(self, mark: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
+    def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
         due = all_rows().filter(due_ms__lte=now_ms)
         ids = list(due.order_by("id").values_list("id", flat=True)[:limit])
         if not ids:
             return []
         first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
-        due.filter(id__in=ids).update(claim=mark, due_ms=until_ms, first_claimed_ms=first_ms)
-        claimed = all_rows().filter(id__in=ids, claim=mark).order_by("id")
+        due.filter(id__in=ids).update(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
+        claimed = all_rows().filter(id__in=ids, claim=claim_id).order_by("id")
         rows = (Claimed(*found) for found in claimed.values_list(*Claimed._fields))
         # Some drivers give a memoryview.
         return [row._replace(job=bytes(row.job)) for row in rows]

@@ -20,12 +20,12 @@ class TransactionSender:
     """Writes jobs into the outbox if the project has one. Otherwise sends them at the commit, or else at once."""
 
     def send(self, outgoing: Outgoing) -> None:
-        if not _hold_back(outgoing):
+        if not _defer(outgoing):
             outgoing.deliver()
 
     async def asend(self, outgoing: Outgoing) -> None:
         # The transactions belong to the thread in which the ORM runs for this coroutine.
-        if not await sync_to_async(_hold_back)(outgoing):
+        if not await sync_to_async(_defer)(outgoing):
             await outgoing.adeliver()
 
 
@@ -49,7 +49,7 @@ class _AtCommit:
             self._release()
 
 
-def held_back_job(request_id: str) -> bytes | None:
+def deferred_job(request_id: str) -> bytes | None:
     """The job of a single send that waits for a commit of this thread, or for a relay."""
     for connection in connections.all(initialized_only=True):
         for _, callback, *_ in connection.run_on_commit:
@@ -65,7 +65,7 @@ def _is_open(connection: BaseDatabaseWrapper) -> bool:
     return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
 
 
-def _hold_back(outgoing: Outgoing) -> bool:
+def _defer(outgoing: Outgoing) -> bool:
     """False if the jobs are to be delivered now."""
     aliases = [connection.alias for connection in connections.all(initialized_only=True) if _is_open(connection)]
     if not settings().outbox:

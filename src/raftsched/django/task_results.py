@@ -24,7 +24,7 @@ _FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
 _UNCOUNTED = (AttemptOutcome.SNOOZED, AttemptOutcome.LEASE_LOST)
 
 
-def change(result: TaskResult[..., Any], **fields: object) -> None:
+def set_fields(result: TaskResult[..., Any], **fields: object) -> None:
     """Results are frozen for all but their backend."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
@@ -33,16 +33,16 @@ def change(result: TaskResult[..., Any], **fields: object) -> None:
 def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
     if job.last_execution_id is None:
         if job.state is JobState.CANCELLED:
-            change(result, status=TaskResultStatus.FAILED, finished_at=project_time(job.cancel_time))
+            set_fields(result, status=TaskResultStatus.FAILED, finished_at=project_time(job.cancel_time))
             result.errors.append(_job_failed("The job was cancelled."))
         return
     execution = app.client.get_execution(job.last_execution_id, linearizable=True)
     fill_attempts(result, execution)
-    change(result, status=_STATUSES.get(execution.state, TaskResultStatus.READY))
+    set_fields(result, status=_STATUSES.get(execution.state, TaskResultStatus.READY))
     if result.is_finished:
-        change(result, finished_at=project_time(execution.end_time))
+        set_fields(result, finished_at=project_time(execution.end_time))
     if execution.state is ExecutionState.SUCCEEDED:
-        change(result, _return_value=json.loads(app.client.get_result(execution.id) or b"null"))
+        set_fields(result, _return_value=json.loads(app.client.get_result(execution.id) or b"null"))
     elif execution.state is ExecutionState.CANCELLED:
         result.errors.append(_job_failed("The job was cancelled."))
     elif result.is_finished and not result.errors:
@@ -54,7 +54,7 @@ def fill_attempts(result: TaskResult[..., Any], execution: Execution) -> None:
     counted = [attempt for attempt in execution.attempts if attempt.outcome not in _UNCOUNTED]
     workers = {attempt.number: attempt.worker for attempt in counted}
     begun = [project_time(attempt.start_time or attempt.lease_time) for attempt in counted]
-    change(
+    set_fields(
         result,
         worker_ids=[workers.get(number, "") for number in range(1, max(workers, default=0) + 1)],
         errors=[_error(attempt) for attempt in counted if attempt.outcome in _FAILURES],

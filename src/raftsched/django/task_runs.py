@@ -26,7 +26,7 @@ from raftsched.django.task_api import (
     signals,
 )
 from raftsched.django.task_jobs import enqueued_result, job_setting
-from raftsched.django.task_results import change, fill_attempts
+from raftsched.django.task_results import fill_attempts, set_fields
 
 # By handler. A job's handler is looked up here and never imported: whoever may create jobs chooses its name.
 _tasks: dict[str, Task[..., Any]] = {}
@@ -73,11 +73,11 @@ def _run(context: Context, payload: bytes) -> bytes:
             path = f"{type(error).__module__}.{type(error).__qualname__}"
             text = "".join(traceback.format_exception(error))
             result.errors.append(TaskError(exception_class_path=path, traceback=text))
-            change(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+            set_fields(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
             # Receivers read the error from `sys.exc_info`.
             signals.task_finished.send_robust(sender, task_result=result)
         raise
-    change(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+    set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
     signals.task_finished.send_robust(sender, task_result=result)
     return encoded
 
@@ -90,7 +90,7 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
     if context.attempt > 1:
         fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
     now = timezone.now()
-    change(
+    set_fields(
         result,
         status=TaskResultStatus.RUNNING,
         started_at=result.started_at or now,

@@ -49,12 +49,12 @@ def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) ->
     until_ms = min(until_ms, (schedule.end_ms or TICKS_END_MS) - 1, TICKS_END_MS - 1)
     if until_ms <= after_ms:
         return [], True
-    found_annotations, is_complete = _exclusion_annotations(schedule, after_ms // 1000, until_ms // 1000)
+    annotations, is_complete = _exclusion_annotations(schedule, after_ms // 1000, until_ms // 1000)
     for change in islice(clock_changes(schedule.time_zone, after_ms, until_ms), MAX_ANNOTATIONS + 1):
         plain = Annotation(AnnotationKind.CLOCK_CHANGE, change.start_s * 1000, sentence(change_words(change)))
-        found_annotations += clock_change_annotations(schedule, change) or [plain]
-    found_annotations.sort(key=lambda annotation: annotation.time_ms)
-    return found_annotations[:MAX_ANNOTATIONS], is_complete and len(found_annotations) <= MAX_ANNOTATIONS
+        annotations += clock_change_annotations(schedule, change) or [plain]
+    annotations.sort(key=lambda annotation: annotation.time_ms)
+    return annotations[:MAX_ANNOTATIONS], is_complete and len(annotations) <= MAX_ANNOTATIONS
 
 
 def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[Span]:
@@ -144,10 +144,10 @@ def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -
     from_s = search.look_back_s(after_s) if any(use.moves for use in schedule.calendars) else after_s
     bare = TickSearch(replace(schedule, calendars=(), exclude=()), from_s)
     ticks_s = list(islice(takewhile(lambda tick_s: tick_s <= until_s, bare), MAX_EXAMINED_TICKS))
-    found_annotations = (
+    annotations = (
         _exclusion_annotation(schedule, list(group), *found) for found, group in groupby(ticks_s, classify) if found
     )
-    return list(islice(found_annotations, MAX_ANNOTATIONS + 1)), len(ticks_s) < MAX_EXAMINED_TICKS
+    return list(islice(annotations, MAX_ANNOTATIONS + 1)), len(ticks_s) < MAX_EXAMINED_TICKS
 
 
 def _wanted_s(schedule: CronSchedule, wall_s: int) -> int:

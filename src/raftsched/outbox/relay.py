@@ -38,7 +38,7 @@ _LONGEST_PAUSE_S = 5.0
 _LAST_ROUND_S = 2.0
 _MILLISECOND = timedelta(milliseconds=1)
 # These answers say nothing about the job.
-_NO_VERDICTS = (
+_RETRYABLE_CODES = (
     grpc.StatusCode.UNAUTHENTICATED,
     grpc.StatusCode.PERMISSION_DENIED,
     grpc.StatusCode.INTERNAL,
@@ -83,20 +83,20 @@ class Relay:
         """Hands over all rows that are due, and returns their number. Raises the errors of cluster and database."""
         handed_over = 0
         while rows := self._claim():
-            handed_over += self._settle(rows)
+            handed_over += self._send(rows)
         return handed_over
 
     def run(self, stop: threading.Event | None = None) -> None:
         """Hands rows over until `stop` is set. Outlasts failures of the database and of the cluster."""
         stop = stop or threading.Event()
-        hindrances: tuple[type[Exception], ...] = (RaftschedError, *self._table.failures)
+        transient_errors: tuple[type[Exception], ...] = (RaftschedError, *self._table.failures)
         pause_s, is_failing = 0.0, False
         try:
             while not stop.wait(pause_s):
                 try:
                     rows = self._claim()
-                    self._settle(rows)
-                except hindrances as error:
+                    self._send(rows)
+                except transient_errors as error:
                     pause_s, is_failing = min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S), True
                     logger.warning("the outbox is held up, next try in %g s: %s", pause_s, error)
                     self._table.rest()
@@ -112,7 +112,7 @@ class Relay:
     def running(self) -> Iterator[None]:
         """Runs the relay in a thread for the time of a block."""
         stop = threading.Event()
-        thread = threading.Thread(target=self._run_whatever_fails, args=(stop,), name="raftsched-relay", daemon=True)
+        thread = threading.Thread(target=self._run_with_restarts, args=(stop,), name="raftsched-relay", daemon=True)
         thread.start()
         try:
             yield
@@ -147,7 +147,7 @@ class Relay:
         """Deletes a row that is set aside. Raises InvalidField for any other id."""
         _require_set_aside(self._table.discard(row_id), row_id)
 
-    def _run_whatever_fails(self, stop: threading.Event) -> None:
+    def _run_with_restarts(self, stop: threading.Event) -> None:
         """Nobody would notice the end of a thread, while the application goes on writing jobs."""
         while not stop.is_set():
             try:
@@ -163,7 +163,7 @@ class Relay:
         self._denial, time_ms = None, now_ms()
         return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
 
-    def _settle(self, claimed: Sequence[Claimed]) -> int:
+    def _send(self, claimed: Sequence[Claimed]) -> int:
         """Returns the number of rows handed over. Raises an error of the cluster once all other rows are settled."""
         rows, forgotten_ms = [], now_ms() - self._memory_ms
         for row in claimed:
@@ -174,20 +174,20 @@ class Relay:
         if not rows:
             return 0
         errors = create_each(self._client, [(row.request_id, row.job) for row in rows])
-        registered, hindrance = [], None
+        registered, transient_error = [], None
         for row, error in zip(rows, errors, strict=True):
             if error is None or _was_registered_and_removed(error):
                 registered.append(row)
-            elif _is_refusal(error):
+            elif _is_permanent(error):
                 self._set_aside(row, f"{type(error).__name__}: {error}")
             else:
-                hindrance = error
+                transient_error = error
         if registered:
             self._table.delete(registered)
-        if isinstance(hindrance, PermissionDenied):
-            self._denial = hindrance
-        if hindrance is not None:
-            raise hindrance
+        if isinstance(transient_error, PermissionDenied):
+            self._denial = transient_error
+        if transient_error is not None:
+            raise transient_error
         return len(registered)
 
     def _set_aside(self, row: Claimed, error: str) -> None:
@@ -201,11 +201,11 @@ def _was_registered_and_removed(error: RaftschedError) -> bool:
     return isinstance(error, JobNotFound) and not error.field
 
 
-def _is_refusal(error: RaftschedError) -> bool:
+def _is_permanent(error: RaftschedError) -> bool:
     """Whether the job itself is at fault, so that no repeat would help."""
     if isinstance(error, InvalidField):
         return True
-    return error.code not in (None, *_NO_VERDICTS) and not isinstance(error, Unavailable | DisksNearlyFull)
+    return error.code not in (None, *_RETRYABLE_CODES) and not isinstance(error, Unavailable | DisksNearlyFull)
 
 
 def _positive(value: timedelta | float, field: str) -> timedelta:

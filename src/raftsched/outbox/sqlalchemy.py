@@ -132,16 +132,16 @@ class _Rows:
         self._columns = table.c
         self._transact = transact
 
-    def claim(self, mark: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
+    def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
         row = self._columns
         is_due = row.due_ms <= now_ms
         ids = [found.id for found in self._read(sql.select(row.id).where(is_due).order_by(row.id).limit(limit))]
         if not ids:
             return []
         first_ms = sql.func.coalesce(row.first_claimed_ms, now_ms)
-        claim = self._table.update().values(claim=mark, due_ms=until_ms, first_claimed_ms=first_ms)
+        claim = self._table.update().values(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
         self._write(claim.where(row.id.in_(ids), is_due))
-        claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == mark)
+        claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == claim_id)
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
 
     def delete(self, rows: Sequence[Claimed]) -> None:

@@ -66,7 +66,7 @@ class Table(Protocol):
     def failures(self) -> tuple[type[Exception], ...]:
         """The errors of a database that may answer again later."""
 
-    def claim(self, mark: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
+    def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
         """Marks the first rows that are due and puts them off until `until_ms`. The change is committed on return."""
 
     def delete(self, rows: Sequence[Claimed]) -> None:
@@ -99,8 +99,8 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
     key = convert.request_id(request_id)
     keys = [key] if len(specs) == 1 else [f"{key}#{number}" for number in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:
-        room = REQUEST_ID_MAX_LENGTH - len(keys[-1]) + len(key)
-        raise InvalidField(f"has {len(key)} characters; at most {room} are allowed", field="request_id")
+        max_length = REQUEST_ID_MAX_LENGTH - len(keys[-1]) + len(key)
+        raise InvalidField(f"has {len(key)} characters; at most {max_length} are allowed", field="request_id")
     return [_new_row(spec, namespace, one) for spec, one in zip(specs, keys, strict=True)]
 
 

@@ -25,14 +25,14 @@ def _closed() -> grpc.aio.AioRpcError:
     return _failure(grpc.StatusCode.UNAVAILABLE, "the LocalCluster is closed")
 
 
-class _Serving:
+class _ServerCall:
     """The node's end of one call, and the context that its service sees. `answer` takes bytes, then the call's end."""
 
     def __init__(self, metadata: Metadata, timeout_s: float | None, answer: Callable[[object], None]) -> None:
         self.requests: asyncio.Queue[Any] = asyncio.Queue()
         self._metadata = metadata
         self._deadline_s = None if timeout_s is None else time.monotonic() + timeout_s
-        self._answer = answer
+        self._respond = answer
         self._end: object = _closed()
 
     async def serve(self, node: LocalNode, method: str) -> None:
@@ -42,7 +42,7 @@ class _Serving:
                 await self._run_handler()
                 self._end = END_OF_STREAM
         finally:
-            self._answer(self._end)
+            self._respond(self._end)
 
     async def _run_handler(self) -> None:
         handler = self._handler
@@ -56,7 +56,7 @@ class _Serving:
         return data if data is END_OF_STREAM else self._handler.request_deserializer(data)
 
     async def write(self, message: object) -> None:
-        self._answer(self._handler.response_serializer(message))
+        self._respond(self._handler.response_serializer(message))
 
     async def abort(self, code: grpc.StatusCode, details: str, trailing_metadata: Metadata = ()) -> NoReturn:
         self._end = _failure(code, details, trailing_metadata)
@@ -87,8 +87,8 @@ class _Call:
         self._node = node
         self._deserialize = deserialize
         self._loop = asyncio.get_running_loop()
-        self._answers: asyncio.Queue[object] = asyncio.Queue()
-        self._serving = _Serving(metadata, timeout_s, self._answer)
+        self._responses: asyncio.Queue[object] = asyncio.Queue()
+        self._serving = _ServerCall(metadata, timeout_s, self._respond)
         self._task: asyncio.Task[None]
         self._on_node(self._begin, method)
 
@@ -105,13 +105,13 @@ class _Call:
         """The node is always there."""
 
     async def read(self) -> Any:
-        answer = await self._answers.get()
+        answer = await self._responses.get()
         if isinstance(answer, BaseException):
             raise answer
         return self._deserialize(answer) if isinstance(answer, bytes) else answer
 
     def cancel(self) -> None:
-        self._answers.put_nowait(asyncio.CancelledError())
+        self._responses.put_nowait(asyncio.CancelledError())
         self._on_node(lambda: self._task.cancel())
 
     def _begin(self, method: str) -> None:
@@ -122,12 +122,12 @@ class _Call:
             # A real node sees none of its caller's context variables either.
             self._node.loop.call_soon_threadsafe(call, *arguments, context=contextvars.Context())
         except RuntimeError:
-            self._answers.put_nowait(_closed())
+            self._responses.put_nowait(_closed())
 
-    def _answer(self, answer: object) -> None:
+    def _respond(self, answer: object) -> None:
         # Nobody waits for the answer if the client's event loop has ended.
         with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._answers.put_nowait, answer)
+            self._loop.call_soon_threadsafe(self._responses.put_nowait, answer)
 
 
 class LocalChannel:

@@ -25,7 +25,7 @@ from raftsched.testing.attempts import Ran
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
 from raftsched.testing.shift import EPOCH
-from raftsched.testing.working import Working
+from raftsched.testing.working import WorkLoop
 
 T = TypeVar("T")
 # A span, in seconds or as a timedelta, or the time at its end.
@@ -34,7 +34,7 @@ Until = timedelta | float | datetime
 _MS = timedelta(milliseconds=1)
 _LATEST = datetime(9000, 1, 1, tzinfo=UTC)
 # The node's thread answers nothing while it applies a large batch, or while a debugger holds it.
-_PATIENCE_S = 3_600.0
+_NODE_TIMEOUT_S = 3_600.0
 # A test that waits for a job which nobody runs should fail, and not hang.
 LONGEST_WAIT_S = 10.0
 _WAIT_ADVICE = "A LocalCluster runs handlers only within run_one, run_until_idle and advance."
@@ -70,7 +70,7 @@ class LocalCluster:
         with ExitStack() as stack:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftsched-testing-")))
             self._thread = LoopThread()
-            stack.callback(self._thread.close, _end_other_tasks, _PATIENCE_S)
+            stack.callback(self._thread.close, _end_other_tasks, _NODE_TIMEOUT_S)
             self._node = self._on_node(_start_node(directory, now_ms))
             stack.callback(lambda: self._on_node(_stop_node(self._node)))
             channel = cast("grpc.aio.Channel", LocalChannel(self._node))
@@ -159,25 +159,25 @@ class LocalCluster:
         __tracebackhide__ = True
         if asyncio._get_running_loop() is not None and not self._is_working:
             raise RuntimeError("an asynchronous test awaits arun_one, arun_until_idle or aadvance")
-        with self._working(until, only_one) as working, ExitStack() as stack:
+        with self._work_loop(until, only_one) as work_loop, ExitStack() as stack:
             if any(worker._hooks.start or worker._hooks.stop for worker in self._workers):
                 hooks = self._runner.run(self._run_start_hooks())
                 stack.callback(lambda: self._runner.run(hooks.aclose()))
-            while call := self._on_node(working.next_call()):
+            while call := self._on_node(work_loop.next_call()):
                 if call.is_async:
                     self._runner.run(call.amake())
                 else:
                     call.make()
-        return self._ended(working.ran)
+        return self._raise_if_failed(work_loop.ran)
 
     async def _awork(self, until: Until, *, only_one: bool = False) -> list[Ran]:
         __tracebackhide__ = True
-        with self._working(until, only_one) as working:
+        with self._work_loop(until, only_one) as work_loop:
             async with await self._run_start_hooks():
                 # The event loop waits for the node, which needs nothing from it. Only handlers can be cancelled so.
-                while call := self._on_node(working.next_call()):
+                while call := self._on_node(work_loop.next_call()):
                     await call.amake()
-        return self._ended(working.ran)
+        return self._raise_if_failed(work_loop.ran)
 
     async def _run_start_hooks(self) -> AsyncExitStack:
         """Closing the answer runs the stop hooks."""
@@ -187,23 +187,23 @@ class LocalCluster:
             return stack.pop_all()
 
     @contextmanager
-    def _working(self, until: Until, only_one: bool) -> Iterator[Working]:
+    def _work_loop(self, until: Until, only_one: bool) -> Iterator[WorkLoop]:
         self._check_idle()
         if not self._workers:
             raise RuntimeError("no worker could run a handler: pass yours to LocalCluster, or to add_worker")
         is_last: Callable[[Ran], bool] = (lambda _ran: True) if only_one else self._must_raise
-        working = Working(self._node, self._workers, until_ms=self._end_ms(until), is_last=is_last)
+        work_loop = WorkLoop(self._node, self._workers, until_ms=self._end_ms(until), is_last=is_last)
         if any(worker.keep_output for worker in self._workers):
             copy_prints()
             copy_logs()
         self._is_working = True
         try:
-            yield working
+            yield work_loop
         finally:
             self._is_working = False
-            self._on_node(working.close())
+            self._on_node(work_loop.close())
 
-    def _ended(self, ran: list[Ran]) -> list[Ran]:
+    def _raise_if_failed(self, ran: list[Ran]) -> list[Ran]:
         __tracebackhide__ = True
         if ran and (last := ran[-1]).error is not None and self._must_raise(last):
             last.error.add_note(
@@ -237,7 +237,7 @@ class LocalCluster:
 
     def _on_node(self, work: Coroutine[Any, Any, T]) -> T:
         """Waits for the node's thread. Handlers get none of the test's context variables, as on a real worker."""
-        return contextvars.Context().run(self._thread.submit, work).result(_PATIENCE_S)
+        return contextvars.Context().run(self._thread.submit, work).result(_NODE_TIMEOUT_S)
 
 
 def _time_ms(time: datetime, field: str) -> int:
@@ -255,7 +255,7 @@ async def _start_node(directory: Path, now_ms: int) -> LocalNode:
 
 async def _jump(node: LocalNode, time_ms: int) -> None:
     node.move_to(time_ms)
-    node.core.settle()
+    node.core.quiesce()
 
 
 async def _stop_node(node: LocalNode) -> None:

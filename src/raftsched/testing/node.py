@@ -79,8 +79,8 @@ class _SteppedCore(Core):
         # Whether calls wait for the next rounds.
         self.is_busy = False
         # Set while only a shift's own messages come. The shift settles the core when it needs to.
-        self.is_hurried = False
-        outside = EngineEnvironment(
+        self.skips_deferred_work = False
+        environment = EngineEnvironment(
             clock=clock,
             rng=random.Random(0),
             transport=peers,
@@ -88,11 +88,11 @@ class _SteppedCore(Core):
             snapshot_background=InlineBackground(),
             listener=self,
         )
-        self._take_engine(_ThrowawayEngine(config, outside))
+        self._take_engine(_ThrowawayEngine(config, environment))
         # The spare view serves only while a core's thread hangs.
         self._view_s = math.inf
 
-    def settle(self) -> None:
+    def quiesce(self) -> None:
         """Does all that is due at this time of day, also the work that the engine has put off for a moment."""
         self.is_busy = True
         self.do_due_work()
@@ -114,18 +114,18 @@ class _SteppedCore(Core):
             self._clock.monotonic_s += _ROUND_S
             self._round()
 
-    def _answer(self) -> None:
-        if self.is_hurried:
+    def _on_wakeup(self) -> None:
+        if self.skips_deferred_work:
             self.do_due_work()
             self.is_busy = False
         else:
-            self.settle()
+            self.quiesce()
 
     def _wake(self) -> None:
         if not self.is_busy:
             self.is_busy = True
             # The node's log lines are not the output of the handler that made the call.
-            self._loop.call_soon(self._answer, context=contextvars.Context())
+            self._loop.call_soon(self._on_wakeup, context=contextvars.Context())
 
     def _flush_to_loop(self) -> None:
         calls, self._to_loop = self._to_loop, []
@@ -151,7 +151,7 @@ class LocalNode:
         workers = WorkerService(self.core, self._hub, self._settings)
         self.handlers.add(partial(worker_pb2_grpc.add_WorkerServiceServicer_to_server, workers))
         while self.core.health != cluster_pb2.NODE_HEALTH_SERVING or self.core.level < levels.HIGHEST:
-            self.core.settle()
+            self.core.quiesce()
 
     @property
     def now_ms(self) -> int:

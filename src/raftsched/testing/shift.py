@@ -37,16 +37,19 @@ def has_ready(node: LocalNode, worker: Worker) -> bool:
 class _Relayed(HandlerRegistry):
     """A worker's handlers as the runners see them: each hands its call to the shift, and awaits the outcome."""
 
-    def __init__(self, handlers: HandlerRegistry, shift: "Shift") -> None:
+    def __init__(self, handlers: HandlerRegistry, session: "WorkerSession") -> None:
         super().__init__()
         self._real = handlers
-        self._shift = shift
+        self._worker_session = session
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
-        return [Handler(real.name, partial(self._shift.relay, real), Mode.ASYNC) for real in self._real.all_for(names)]
+        return [
+            Handler(real.name, partial(self._worker_session.relay, real), Mode.ASYNC)
+            for real in self._real.all_for(names)
+        ]
 
 
-class Shift:
+class WorkerSession:
     """Lives on the node's event loop. Call `open`, then `lease` and `finish` in turn, then `close`."""
 
     def __init__(self, node: LocalNode, worker: Worker, calls: HandlerCalls) -> None:
@@ -69,7 +72,7 @@ class Shift:
         worker = self._worker
         hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.hello_names)
         check_hello(hello)
-        self._node.core.is_hurried = True
+        self._node.core.skips_deferred_work = True
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
         welcome = self._stream.send_queue.get_nowait()
         assert welcome is not None
@@ -83,7 +86,7 @@ class Shift:
             counts=ResultCounts(),
             calls=self._calls,
         )
-        self._carriers = asyncio.create_task(self._carry_up()), asyncio.create_task(self._carry_down())
+        self._forwarders = asyncio.create_task(self._forward_to_node()), asyncio.create_task(self._forward_to_worker())
 
     async def lease(self) -> HandlerCall | None:
         """Begins the next attempt; None if the node has none for this worker."""
@@ -94,16 +97,16 @@ class Shift:
         self.send(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=self._leased + 1)))
         await self._until_quiet()
         if self._call is None:
-            core.settle()
+            core.quiesce()
             await self._until_quiet()
         # The handler's own calls must find all that has happened so far.
         core.machine.commit()
-        self._wants_lease, core.is_hurried = False, self._call is None
+        self._wants_lease, core.skips_deferred_work = False, self._call is None
         return self._call
 
     async def finish(self, call: HandlerCall) -> Ran:
         """Reports the outcome of the call, and waits until the node has drawn all consequences."""
-        self._node.core.is_hurried = True
+        self._node.core.skips_deferred_work = True
         self._made.set()
         await self._pool.wait_idle()
         self._made.clear()
@@ -137,11 +140,11 @@ class Shift:
         try:
             await self._until_quiet()
         finally:
-            for carrier in self._carriers:
-                carrier.cancel()
+            for forwarder in self._forwarders:
+                forwarder.cancel()
             self._stream.closed()
             self._session.ack_buffer.close()
-            self._node.core.is_hurried = False
+            self._node.core.skips_deferred_work = False
             await self._pool.close()
             # Closing the stream has woken the core, which settles in the loop's next turn.
             await asyncio.sleep(0)
@@ -150,20 +153,20 @@ class Shift:
         """Returns once no message is under way, and the runner has come to its handler or has ended."""
         while True:
             await asyncio.sleep(0)
-            for carrier in self._carriers:
-                if carrier.done():
-                    carrier.result()
+            for forwarder in self._forwarders:
+                if forwarder.done():
+                    forwarder.result()
             is_beginning = self._pool.unfinished and self._call is None
             if not (
                 is_beginning or self._node.core.is_busy or self._sending.qsize() or self._stream.send_queue.qsize()
             ):
                 return
 
-    async def _carry_up(self) -> None:
+    async def _forward_to_node(self) -> None:
         while True:
             await self._stream.handle(await self._sending.get())
 
-    async def _carry_down(self) -> None:
+    async def _forward_to_worker(self) -> None:
         while True:
             message = await self._stream.send_queue.get()
             if self._stream.refusal is not None:

@@ -9,15 +9,15 @@ from raftsched.client.worker.app import Worker
 from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
 from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.node import ADDRESS, LocalNode
-from raftsched.testing.shift import Shift, has_ready
+from raftsched.testing.shift import WorkerSession, has_ready
 
 # So many attempts at one time of day are taken for handlers that send jobs to each other without end.
-MOST_AT_ONE_TIME = 20_000
+MAX_ATTEMPTS_PER_INSTANT = 20_000
 # A node ends a stream that sends too fast. An attempt takes two messages, and sometimes a few more.
-_MOST_IN_A_SHIFT = MAX_MESSAGES_PER_S // 8
+_MAX_ATTEMPTS_PER_SESSION = MAX_MESSAGES_PER_S // 8
 
 
-class Working:
+class WorkLoop:
     """One stretch of work, on the node's event loop. It ends at `until_ms`, or after an attempt that `is_last`."""
 
     def __init__(
@@ -52,7 +52,7 @@ class Working:
                 node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
                 # A shift settles the core before it gives up, in time for every worker that has one.
                 if not all(has_ready(node, worker) for worker in self._workers):
-                    node.core.settle()
+                    node.core.quiesce()
         finally:
             await cluster.close()
 
@@ -60,24 +60,24 @@ class Working:
         at_first, before = len(self.ran), -1
         while before < len(self.ran):
             before = len(self.ran)
-            if before - at_first >= MOST_AT_ONE_TIME:
+            if before - at_first >= MAX_ATTEMPTS_PER_INSTANT:
                 raise RuntimeError(
-                    f"the cluster is not idle after {MOST_AT_ONE_TIME:,} attempts; the last was of"
+                    f"the cluster is not idle after {MAX_ATTEMPTS_PER_INSTANT:,} attempts; the last was of"
                     f" {self.ran[-1].handler!r}. A job that sends itself again needs a delay"
                 )
             self._refills_ms.clear()
             for worker in filter(partial(has_ready, self._node), self._workers):
-                shift = Shift(self._node, worker, cluster)
-                await shift.open()
+                session = WorkerSession(self._node, worker, cluster)
+                await session.open()
                 try:
-                    while len(self.ran) < before + _MOST_IN_A_SHIFT and (call := await shift.lease()):
+                    while len(self.ran) < before + _MAX_ATTEMPTS_PER_SESSION and (call := await session.lease()):
                         try:
                             yield call
                         finally:
-                            self.ran.append(await shift.finish(call))
+                            self.ran.append(await session.finish(call))
                         if self._is_last(self.ran[-1]):
                             self._is_over = True
                             return
-                    self._refills_ms += shift.refills_ms()
+                    self._refills_ms += session.refills_ms()
                 finally:
-                    await shift.close()
+                    await session.close()

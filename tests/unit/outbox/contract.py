@@ -113,7 +113,7 @@ class RelayContract:
         with later(minutes=1):
             self.relay().hand_over()
         self.write(JobSpec("mail", payload="new"))
-        slow._settle(claimed)
+        slow._send(claimed)
         self.relay().hand_over()
         assert self.payloads() == [b"new", b"old"]
 

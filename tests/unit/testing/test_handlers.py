@@ -227,7 +227,7 @@ def test_jobs_that_send_themselves_without_end_are_stopped(
     def again() -> None:
         again.send()
 
-    monkeypatch.setattr(working, "MOST_AT_ONE_TIME", 6)
+    monkeypatch.setattr(working, "MAX_ATTEMPTS_PER_INSTANT", 6)
     monkeypatch.setattr(working, "_MOST_IN_A_SHIFT", 3)
     cluster.add_worker(app)
     again.send()

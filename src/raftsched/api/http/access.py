@@ -22,13 +22,13 @@ class Access:
         self._auth = config.auth
         self._tokens = node_tokens({HTTP_WRITE: config.http.write_token, HTTP_READ: config.http.read_token})
         # The port must not become a way around client certificates.
-        self._stands_in_for_tls = config.tls is not None and not self._tokens and not config.http.insecure
+        self._protects_mutual_tls = config.tls is not None and not self._tokens and not config.http.insecure
 
     def context_of(self, request: web.Request) -> CallContext:
         context = context_of(request)
         context.person = self._person(request)
         context.port_tokens = self._tokens
-        context.demands_role = bool(self._tokens) or self._stands_in_for_tls
+        context.demands_role = bool(self._tokens) or self._protects_mutual_tls
         return context
 
     async def preview(self, method: str, request: web.Request) -> Call:
@@ -36,7 +36,7 @@ class Access:
         try:
             return await self._guard.preview(method, cast("RpcContext", self.context_of(request)))
         except Unauthenticated:
-            if not self._stands_in_for_tls or self._guard.knows_tokens:
+            if not self._protects_mutual_tls or self._guard.knows_tokens:
                 raise
         detail = "This cluster demands client certificates, so its HTTP API is closed until there is a token: "
         raise PermissionDenied(detail + "see docs/operating/access.md.")

@@ -20,10 +20,10 @@ MAX_BATCH_BYTES = 32 << 20
 # A parsed value takes up to a hundred bytes, however short its text is.
 MAX_VALUES = 1_000_000
 # All bodies together. Small bodies are always taken, since the number of connections bounds them.
-MAX_HELD_BYTES = 64 << 20
+MAX_BUFFERED_BYTES = 64 << 20
 SMALL_BYTES = 16 << 10
 # A body may pause for this long, and must otherwise keep up this rate.
-PATIENCE_S = 10.0
+STALL_TIMEOUT_S = 10.0
 MIN_BYTES_PER_S = 10_000
 # `curl -d` sends this type unless told otherwise. Forms of other sites are refused by their origin.
 _CURL_DEFAULT = "application/x-www-form-urlencoded"
@@ -33,7 +33,7 @@ class Bodies:
     """One per server."""
 
     def __init__(self) -> None:
-        self._held_bytes = 0
+        self._buffered_bytes = 0
 
     @asynccontextmanager
     async def receive(self, request: web.Request, max_bytes: int) -> AsyncIterator[bytes]:
@@ -42,15 +42,15 @@ class Bodies:
             _check_headers(request)
             _check_size(request.content_length or 0, max_bytes)
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + PATIENCE_S
+        deadline_s = loop.time() + STALL_TIMEOUT_S
         received, size = bytearray(), 0
         try:
             while piece := await _next_piece(request, deadline_s):
-                deadline_s = min(deadline_s + len(piece) / MIN_BYTES_PER_S, loop.time() + PATIENCE_S)
+                deadline_s = min(deadline_s + len(piece) / MIN_BYTES_PER_S, loop.time() + STALL_TIMEOUT_S)
                 size += len(piece)
-                self._held_bytes += len(piece)
+                self._buffered_bytes += len(piece)
                 _check_size(size, max_bytes)
-                if size > SMALL_BYTES and self._held_bytes > MAX_HELD_BYTES:
+                if size > SMALL_BYTES and self._buffered_bytes > MAX_BUFFERED_BYTES:
                     raise problem_of_error(TooManyRequests("This node holds too many large requests; try again."))
                 received += piece
             body = bytes(received)
@@ -58,7 +58,7 @@ class Bodies:
             yield body
         finally:
             received.clear()
-            self._held_bytes -= size
+            self._buffered_bytes -= size
 
 
 def parse_body(body: bytes) -> Any:

@@ -50,9 +50,9 @@ class CallContext:
     async def send_initial_metadata(self, _metadata: Metadata) -> None:
         """The headers wait for the first answer, so that a refusal before it still gets its status."""
 
-    async def write(self, answer: object) -> None:
+    async def write(self, response: object) -> None:
         assert self.receiver is not None
-        await self.receiver(answer)
+        await self.receiver(response)
 
     async def abort(self, _code: grpc.StatusCode, _details: str, trailing_metadata: Metadata) -> NoReturn:
         raise problem_of_status(status_pb2.Status.FromString(dict(trailing_metadata)["grpc-status-details-bin"]))

@@ -33,7 +33,7 @@ class Connection(web.RequestHandler):
         self._server = server
         # The body of the request that is being handled.
         self._body: StreamReader | None = None
-        self._owes_answer = False
+        self._has_pending_response = False
         self._half_closed = False
         self._unread_timer: asyncio.TimerHandle | None = None
 
@@ -55,12 +55,12 @@ class Connection(web.RequestHandler):
             next(one for one in connections if one._body is None or not one._body.is_eof()).abort()
 
     def data_received(self, data: bytes) -> None:
-        self._owes_answer |= bool(data)
+        self._has_pending_response |= bool(data)
         super().data_received(data)
 
     def eof_received(self) -> bool:  # type: ignore[override]
         """Returns True to keep the connection open for an answer, which asyncio cannot do with TLS."""
-        if not self._owes_answer or self.ssl_context is not None:
+        if not self._has_pending_response or self.ssl_context is not None:
             return False
         self._half_closed = True
         self._end_body_if_cut_off()
@@ -86,7 +86,7 @@ class Connection(web.RequestHandler):
         try:
             return await super().finish_response(request, resp, start_time)
         finally:
-            self._body, self._owes_answer = None, False
+            self._body, self._has_pending_response = None, False
             if is_last:
                 self.force_close()
 

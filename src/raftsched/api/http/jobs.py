@@ -45,5 +45,5 @@ class JobCalls:
         return [*(await self._calls.call(LIST_EXECUTIONS.method, request, self._context)).executions]
 
     async def _get(self, request: job_pb2.GetJobRequest) -> job_pb2.Job:
-        answer: job_pb2.GetJobResponse = await self._calls.call(GET_JOB.method, request, self._context)
-        return answer.job
+        response: job_pb2.GetJobResponse = await self._calls.call(GET_JOB.method, request, self._context)
+        return response.job

@@ -5,7 +5,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 
-def outside(request: web.Request, path: str) -> str:
+def external_path(request: web.Request, path: str) -> str:
     """Puts the sub-paths of X-Forwarded-Prefix before the path. Each proxy of a chain may have added one."""
     stated = "/".join(request.headers.getall("X-Forwarded-Prefix", ())).replace(",", "/")
     # Without empty segments and backslashes, the result cannot name another host.
@@ -14,4 +14,4 @@ def outside(request: web.Request, path: str) -> str:
 
 
 def next_page(request: web.Request, cursor: str) -> str:
-    return outside(request, request.rel_url.update_query(cursor=cursor).raw_path_qs)
+    return external_path(request, request.rel_url.update_query(cursor=cursor).raw_path_qs)

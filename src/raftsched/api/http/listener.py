@@ -34,8 +34,8 @@ def open_listener(config: NodeConfig, tls: ssl.SSLContext | None = None) -> List
     own_host = split_address(config.peers[config.node_id])[0]
     bound_host, port = opened.getsockname()[:2]
     host = own_host if bound_host in ("0.0.0.0", "::") else split_address(settings.listen)[0] or bound_host
-    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    url = origin_of(settings.url or f"{'https' if tls else 'http'}://{authority}")
+    host_and_port = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    url = origin_of(settings.url or f"{'https' if tls else 'http'}://{host_and_port}")
     names = (own_host, host, socket.gethostname(), urlsplit(url).hostname or host, *settings.hosts)
     return Listener(opened, tls, url, frozenset(name.lower().removesuffix(".") for name in names))
 

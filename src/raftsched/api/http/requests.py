@@ -30,7 +30,7 @@ def request_message(
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
     read_into(message, document)
     scope.refuse_empty_conditions(message, document)
-    with written_as("parameter"):
+    with attributed_to("parameter"):
         scope.refuse_empty_namespace(message, request.query)
         _read_query(message, route, request)
         scope.refuse_not_recurring(message, request.query)
@@ -40,7 +40,7 @@ def request_message(
             elif route.name_field:
                 named = {"namespace": request.query.get("namespace"), "name": text}
                 set_path(message, (route.name_field,), named, (name,))
-    with written_as("header"):
+    with attributed_to("header"):
         _read_headers(message, route, request)
     if isinstance(message, job_pb2.UpdateJobRequest):
         message.update_mask.paths.extend(_changed_fields(document))
@@ -122,7 +122,7 @@ def _unquoted(text: str) -> str:
 
 
 @contextmanager
-def written_as(source: str) -> Iterator[None]:
+def attributed_to(source: str) -> Iterator[None]:
     """Points a Problem at the parameters or the headers instead of the body."""
     try:
         yield

@@ -38,7 +38,7 @@ GUARDED = ("/api/", "/metrics")
 PROBES = ("/healthz", "/readyz")
 TLS_HANDSHAKE_S = 5.0
 # For answers that are on their way when the server stops.
-LAST_ANSWERS_S = 0.5
+SHUTDOWN_GRACE_S = 0.5
 
 _MEMBER_ORIGIN = web.RequestKey("member_origin", str)
 _NOT_READY: dict[int, Callable[[], RaftschedError]] = {
@@ -57,19 +57,19 @@ class HttpServer:
         self._access = Access(grpc_server.guard, config)
         self._transcoder = Transcoder(LocalCalls(grpc_server), grpc_server.gate, self._access)
         self._metrics = Metrics(core, grpc_server.interceptor.meters)
-        self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
+        self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=SHUTDOWN_GRACE_S)
         self._accepting: asyncio.Server | None = None
         self._draining = False
 
     def _application(self) -> web.Application:
-        application = web.Application(middlewares=[self._answer])
+        application = web.Application(middlewares=[self._handle])
         application.on_response_prepare.append(_add_headers)
         router = application.router
         Dashboard(self._core).add_routes(router)
         router.add_get("/healthz", self._alive)
         router.add_get("/readyz", self._ready)
         router.add_get("/metrics", self._scrape)
-        router.add_get("/api/access", self._own_access)
+        router.add_get("/api/access", self._access_summary)
         router.add_get("/api/openapi.json", _openapi)
         router.add_route("*", r"/api/{call:(?!access$|openapi\.json$)[\s\S]*}", self._transcoder.handle)
         return application
@@ -96,20 +96,20 @@ class HttpServer:
         self._transcoder.close()
 
     @web.middleware
-    async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _handle(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         connection_of(request).begin(request)
         try:
             return await self._admit(request, handler)
         except Problem as problem:
             # The frames hold the body, in a cycle that would wait for the garbage collector.
             traceback.clear_frames(problem.__traceback__)
-            return _refusal(request, problem)
+            return _error_response(request, problem)
         except RaftschedError as error:
-            return _refusal(request, problem_of_error(error))
+            return _error_response(request, problem_of_error(error))
         except web.HTTPNotFound:
-            return _refusal(request, path_not_found())
+            return _error_response(request, path_not_found())
         except web.HTTPMethodNotAllowed as error:
-            return _refusal(request, method_not_allowed(sorted(error.allowed_methods)))
+            return _error_response(request, method_not_allowed(sorted(error.allowed_methods)))
         except web.HTTPException:
             raise
         except Exception:
@@ -148,7 +148,7 @@ class HttpServer:
         scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
         return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})
 
-    async def _own_access(self, request: web.Request) -> web.Response:
+    async def _access_summary(self, request: web.Request) -> web.Response:
         return web.json_response(summary_of(await self._access.admit(WHO_AM_I, request)))
 
 
@@ -156,7 +156,7 @@ async def _openapi(_request: web.Request) -> web.Response:
     return web.Response(body=await asyncio.to_thread(document_bytes), content_type="application/json")
 
 
-def _refusal(request: web.Request, problem: Problem) -> web.Response:
+def _error_response(request: web.Request, problem: Problem) -> web.Response:
     # The interceptor logs the refusals of the services, but never sees a request that is denied access.
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}

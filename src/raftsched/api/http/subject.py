@@ -27,15 +27,15 @@ _ID_MAX_DIGITS = len(str(keys.MAX_ID))
 
 
 async def id_in_path(
-    gate: CoreGate, context: CallContext, route: Route, request: web.Request, word: str, own: str
+    gate: CoreGate, context: CallContext, route: Route, request: web.Request, word: str, caller_namespace: str
 ) -> int | None:
-    """Returns None for a name. A caller with an `own` namespace learns nothing of others here.
+    """Returns None for a name. A caller with an `caller_namespace` namespace learns nothing of others here.
 
     Raises Problem, PermissionDenied, and the errors of a linearizable read.
     """
     by, namespace = request.query.get("by"), request.query.get("namespace", "")
-    if own and namespace not in ("", own):
-        raise PermissionDenied(f"The caller has a role only in the namespace {own}.")
+    if caller_namespace and namespace not in ("", caller_namespace):
+        raise PermissionDenied(f"The caller has a role only in the namespace {caller_namespace}.")
     if by not in (None, *BY) or len(set(request.query.getall("by", ()))) > 1:
         raise _refusal("by", "must be id or name")
     digits = re.fullmatch(r"(?:job_)?([0-9]+)", word)
@@ -49,12 +49,12 @@ async def id_in_path(
         return number
     kind = route.id_or_name.removesuffix("_id")
 
-    def look(view: View) -> Candidates:
-        named = 0 if by else _id_of_name(view, kind, namespace or own or DEFAULT_NAME, word)
+    def find_candidates(view: View) -> Candidates:
+        named = 0 if by else _id_of_name(view, kind, namespace or caller_namespace or DEFAULT_NAME, word)
         of_id = _namespace_of(view, kind, number) if namespace else None
-        return Candidates(kind, word, number, of_id if own in ("", of_id) else None, named)
+        return Candidates(kind, word, number, of_id if caller_namespace in ("", of_id) else None, named)
 
-    found = await gate.read(look, job_pb2.ReadOptions(linearizable=True), cast("RpcContext", context))
+    found = await gate.read(find_candidates, job_pb2.ReadOptions(linearizable=True), cast("RpcContext", context))
     try:
         return None if found.means_name(namespace, "?by=") else number
     except InvalidField as error:

@@ -20,7 +20,7 @@ from raftsched.api.http.mapping.reading import set_path
 from raftsched.api.http.mapping.shapes import fields_along
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.api.http.problems import Problem
-from raftsched.api.http.requests import locate, request_message, wanted_etags, written_as
+from raftsched.api.http.requests import attributed_to, locate, request_message, wanted_etags
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route, refuse_other_verb
 from raftsched.api.http.streams import EventStreams, send_backup
@@ -41,7 +41,7 @@ class Transcoder:
         self._calls = calls
         self._access = access
         self._bodies = bodies.Bodies()
-        self._under_way: set[object] = set()
+        self._in_flight: set[object] = set()
         # One thread each: only one large document is in memory at a time, and a large batch delays no list.
         self._reader = ThreadPoolExecutor(1, "http-reader")
         self._writer = ThreadPoolExecutor(1, "http-writer")
@@ -67,42 +67,42 @@ class Transcoder:
                 raise
 
     async def _serve(
-        self, route: Route, request: web.Request, variables: dict[str, str], body: bytes, own: str
+        self, route: Route, request: web.Request, variables: dict[str, str], body: bytes, caller_namespace: str
     ) -> web.StreamResponse:
-        """`own` is the only namespace in which the caller has a role; empty for a caller of all."""
+        """`caller_namespace` is the only namespace in which the caller has a role; empty for a caller of all."""
         context = self._access.context_of(request)
         jobs = JobCalls(self._calls, context)
         word = variables.get(route.id_or_name)
-        path_id = await id_in_path(self._gate, context, route, request, word, own) if word else None
+        path_id = await id_in_path(self._gate, context, route, request, word, caller_namespace) if word else None
         build = partial(request_message, route, request, variables, path_id, body)
         message = await _convert(self._reader, len(body), build)
         if word and route.id_or_name == "job_id":
-            await _settle_job(jobs, word if path_id is None else path_id, route, request, message)
+            await _resolve_job(jobs, word if path_id is None else path_id, route, request, message)
         if route is BACKUP:
             return await send_backup(self._calls, request, message, context)
         if route is EVENTS:
             return await self._events.send(request, message, context)
-        with self._alone(request, body, own):
-            answer = await self._calls.call(route.method, message, context)
-        recent = await jobs.recent_executions(answer.job.id) if route is GET_JOB else None
-        return await _convert(self._writer, answer.ByteSize(), partial(_response, route, request, answer, recent))
+        with self._refusing_duplicates(request, body, caller_namespace):
+            response = await self._calls.call(route.method, message, context)
+        recent = await jobs.recent_executions(response.job.id) if route is GET_JOB else None
+        return await _convert(self._writer, response.ByteSize(), partial(_response, route, request, response, recent))
 
     @contextmanager
-    def _alone(self, request: web.Request, body: bytes, own: str) -> Iterator[None]:
+    def _refusing_duplicates(self, request: web.Request, body: bytes, caller_namespace: str) -> Iterator[None]:
         """Refuses the copy of a request that this node is still working on. A copy at another node waits instead."""
         key = request.headers.get("Idempotency-Key") if request.method != "GET" else None
-        identity = (key.strip('"'), request.method, request.raw_path, body, own) if key else object()
-        if identity in self._under_way:
+        identity = (key.strip('"'), request.method, request.raw_path, body, caller_namespace) if key else object()
+        if identity in self._in_flight:
             detail = "The first request with this Idempotency-Key is still under way; repeat it in a moment."
             raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})
-        self._under_way.add(identity)
+        self._in_flight.add(identity)
         try:
             yield
         finally:
-            self._under_way.remove(identity)
+            self._in_flight.remove(identity)
 
 
-async def _settle_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
+async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
     """Looks up the job that the path names, and checks If-Match. A name stays, since it reaches its earlier holders."""
     etags = wanted_etags(request)
     if route.name_field and not etags:
@@ -113,7 +113,7 @@ async def _settle_job(jobs: JobCalls, job: int | str, route: Route, request: web
         read = message.read if route.takes("read") else job_pb2.ReadOptions(linearizable=True)
         job_id = await jobs.id_of(request.query.get("namespace", ""), job, read)
         if not route.name_field:
-            with written_as("parameter"):
+            with attributed_to("parameter"):
                 set_path(message, fields_along(message.DESCRIPTOR, "filter.job_name"), job, ("job_name",))
     if etags:
         await jobs.require_etag(message, job_id, etags)
@@ -123,16 +123,16 @@ async def _convert(thread: ThreadPoolExecutor, size_bytes: int, work: Callable[[
     return work() if size_bytes < THREAD_FROM_BYTES else await asyncio.wrap_future(thread.submit(work))
 
 
-def _response(route: Route, request: web.Request, answer: Any, recent: Sequence[Any] | None) -> web.Response:
-    document = document_of(answer)
+def _response(route: Route, request: web.Request, response: Any, recent: Sequence[Any] | None) -> web.Response:
+    document = document_of(response)
     if recent is not None:
         document["recent_executions"] = [*map(document_of, recent)]
     headers = {}
     if route.creates:
-        headers["Location"] = links.outside(request, route.creates.format_map(document))
+        headers["Location"] = links.external_path(request, route.creates.format_map(document))
     if etag := document.get("etag"):
         headers["ETag"] = f'"{etag}"'
     if (cursor := document.get("next_cursor")) and not route.has_body:
         headers["Link"] = f'<{links.next_page(request, cursor)}>; rel="next"'
-    body = json_text.serialize(document, split_depth=2 if answer.ByteSize() >= THREAD_FROM_BYTES else 0)
+    body = json_text.serialize(document, split_depth=2 if response.ByteSize() >= THREAD_FROM_BYTES else 0)
     return web.Response(status=route.status, body=body + b"\n", content_type="application/json", headers=headers)

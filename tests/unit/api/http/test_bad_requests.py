@@ -86,7 +86,7 @@ async def test_bytes_that_are_not_http_are_refused(http: Http, data: bytes) -> N
 
 async def test_a_slow_request_is_given_up(http: Http) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(bodies, "PATIENCE_S", 0.05)
+        patch.setattr(bodies, "STALL_TIMEOUT_S", 0.05)
         async with http.raw(UNFINISHED) as (reader, _):
             assert (await read_answer(reader)).refusal == (408, "BODY_TOO_SLOW")
             assert await reader.read() == b""
@@ -101,7 +101,7 @@ async def test_large_bodies_share_a_bound_that_spares_small_ones(http: Http, mon
             while (await http.send("POST /api/schedules:preview", preview + b" " * 20_000)).status != status:
                 pass
 
-    monkeypatch.setattr(bodies, "MAX_HELD_BYTES", 30_000)
+    monkeypatch.setattr(bodies, "MAX_BUFFERED_BYTES", 30_000)
     preview = json.dumps({"job": NIGHTLY}).encode()
     async with http.raw(UNFINISHED + b" " * 16_000):
         await until_large_body_gets(429)

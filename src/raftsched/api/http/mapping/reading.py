@@ -58,8 +58,11 @@ def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) ->
     if value == [] and is_list(path[-1]):
         return
     field, *deeper = path
-    if field.containing_oneof and (rival := message.WhichOneof(field.containing_oneof.name)) not in (None, field.name):
-        raise invalid(place, f"cannot be combined with {rival}; give only one of them")
+    if field.containing_oneof and (other_field := message.WhichOneof(field.containing_oneof.name)) not in (
+        None,
+        field.name,
+    ):
+        raise invalid(place, f"cannot be combined with {other_field}; give only one of them")
     if deeper:
         set_path(getattr(message, field.name), tuple(deeper), value, place)
     elif map_value(field):

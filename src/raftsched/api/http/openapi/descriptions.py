@@ -8,7 +8,7 @@ from raftsched.api.http.mapping.scalars import Field, enum_names
 from raftsched.api.http.mapping.shapes import RENAMED
 
 # For the fields that so many messages have that they carry no comment.
-_USUAL = {
+_DEFAULT_DESCRIPTIONS = {
     "index": "The Raft index of this answer. Pass it as min_index to read at least this state on any node.",
     "page_size": "The most items on a page.",
     "page_token": "The next_cursor of the page before. The other parameters must stay the same, except for limit.",
@@ -24,7 +24,7 @@ def comment(name: str, file: Any) -> str:
 
 def field_description(field: Field) -> str:
     own = "" if field.name == "next_page_token" else comment(field.full_name, field.file)
-    return own or _USUAL.get(field.name, "")
+    return own or _DEFAULT_DESCRIPTIONS.get(field.name, "")
 
 
 def enum_description(enum: Any) -> str:

@@ -30,11 +30,11 @@ def document_bytes() -> bytes:
 
 
 def document() -> dict[str, Any]:
-    requests, answers = Schemas(for_answers=False), Schemas(for_answers=True)
+    requests, response_schemas = Schemas(for_responses=False), Schemas(for_responses=True)
     paths: dict[str, dict[str, Any]] = {}
     for route in ROUTES:
-        paths.setdefault(route.path, {})[route.verb.lower()] = _operation(route, requests, answers)
-    _add_recent_executions(answers.named["GetJobResponse"])
+        paths.setdefault(route.path, {})[route.verb.lower()] = _operation(route, requests, response_schemas)
+    _add_recent_executions(response_schemas.named["GetJobResponse"])
     services = {route.rpc.partition(".")[0]: route.method.containing_service for route in ROUTES}
     codes = ", ".join(f"{Code(code).name} {status}" for code, status in problems.STATUS_OF_CODE.items())
     problem = {"description": "The call failed.", "content": {problems.MEDIA_TYPE: {"schema": reference("Problem")}}}
@@ -45,9 +45,9 @@ def document() -> dict[str, Any]:
         # A node without tokens asks for none.
         "security": [{"token": []}, {}],
         "tags": [described({"name": tag}, comment(one.full_name, one.file)) for tag, one in services.items()],
-        "paths": paths | _own_paths(),
+        "paths": paths | _non_rpc_paths(),
         "components": {
-            "schemas": dict(sorted((requests.named | answers.named).items())),
+            "schemas": dict(sorted((requests.named | response_schemas.named).items())),
             "responses": {"Problem": problem},
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
@@ -55,7 +55,7 @@ def document() -> dict[str, Any]:
     }
 
 
-def _operation(route: Route, requests: Schemas, answers: Schemas) -> dict[str, Any]:
+def _operation(route: Route, requests: Schemas, response_schemas: Schemas) -> dict[str, Any]:
     method = route.method
     name = route.name or method.name
     operation = {
@@ -66,7 +66,7 @@ def _operation(route: Route, requests: Schemas, answers: Schemas) -> dict[str, A
         "x-rpc": route.rpc,
         "x-role": "write" if route.needs_write_role else "read",
         "parameters": [*_url_parameters(route, requests), *_headers(route)],
-        "responses": {str(route.status): _success(route, answers), **_PROBLEMS},
+        "responses": {str(route.status): _success(route, response_schemas), **_PROBLEMS},
     }
     if route.has_body:
         operation["requestBody"] = {"content": _json(requests.of_message(method.input_type, route.keys_in_path))}
@@ -106,10 +106,10 @@ def _parameter(where: str, name: str, description: str, schema: Schema = _TEXT) 
     return described({"name": name, "in": where, "required": where == "path", "schema": schema}, description)
 
 
-def _success(route: Route, answers: Schemas) -> dict[str, Any]:
+def _success(route: Route, response_schemas: Schemas) -> dict[str, Any]:
     if route is BACKUP:
         return {"description": "A file for `raftsched restore`.", "content": {"application/octet-stream": {}}}
-    schema = answers.of_message(route.method.output_type)
+    schema = response_schemas.of_message(route.method.output_type)
     if route is EVENTS:
         return {
             "description": "Server-sent events. The data of each is a WatchEventsResponse, and the id is its index. "
@@ -135,7 +135,7 @@ def _add_recent_executions(job: Schema) -> None:
     job["required"].append("recent_executions")
 
 
-def _own_paths() -> dict[str, dict[str, Any]]:
+def _non_rpc_paths() -> dict[str, dict[str, Any]]:
     def get(name: str, description: str, schema: Schema, **more: Any) -> dict[str, Any]:
         responses = {"200": {"description": "The call succeeded.", "content": _json(schema)}, **_PROBLEMS}
         return {"get": {"operationId": name, "description": description, "responses": responses, **more}}

@@ -44,15 +44,15 @@ _PROBLEM = record(
 class Schemas:
     """Collects in `named` the schemas that the returned schemas refer to."""
 
-    def __init__(self, *, for_answers: bool) -> None:
-        self._for_answers = for_answers
+    def __init__(self, *, for_responses: bool) -> None:
+        self._for_responses = for_responses
         self.named: dict[str, Schema] = {"Problem": described(_PROBLEM, "An error, as RFC 9457 describes it.")}
 
     def of_message(self, message_type: Any, without: Collection[str] = ()) -> Schema:
         name = message_type.name
         if name == "CreateError":
             return reference("Problem")
-        if not self._for_answers and not name.endswith("Request"):
+        if not self._for_responses and not name.endswith("Request"):
             name += "Input"
         if name not in self.named:
             self.named[name] = self._object(message_type, without)
@@ -70,14 +70,14 @@ class Schemas:
 
     def _object(self, message_type: Any, without: Collection[str]) -> Schema:
         paths = {key: path for key, path in keys_of(message_type).items() if key not in without}
-        if "cron_expr" in paths and not self._for_answers:
+        if "cron_expr" in paths and not self._for_responses:
             paths = {key: path for key, path in paths.items() if not _is_output_only(path)}
         properties = {key: self._property(key, path) for key, path in paths.items()}
         if "cron_expr" in paths:
             kinds = {"type": "string", "enum": sorted({*JOB_TYPES.values()})}
             properties["type"] = described(kinds, "A job with a cron or interval schedule is recurring.")
         schema: Schema = {"type": "object", "properties": properties}
-        if self._for_answers:
+        if self._for_responses:
             schema["required"] = [key for key in properties if key not in paths or not is_bytes(paths[key][-1])]
         else:
             schema["additionalProperties"] = False
@@ -99,7 +99,7 @@ class Schemas:
 
     def _is_nullable(self, path: tuple[Field, ...]) -> bool:
         field = path[-1]
-        if not self._for_answers or field.has_presence or any(outer.containing_oneof for outer in path):
+        if not self._for_responses or field.has_presence or any(outer.containing_oneof for outer in path):
             return True
         return not is_list(field) and (scalar := scalar_of(field)) is not None and scalar.nullable
 

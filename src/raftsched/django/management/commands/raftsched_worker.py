@@ -14,11 +14,11 @@ from raftsched.django.outbox import relay
 from raftsched.django.settings import settings
 
 # These options of `raftsched worker` serve other handlers than an application's.
-_LEFT_OUT = {"shell", "url", "handlers", "headers", "timeout_ms"}
+_UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}
 _OPTIONS = {
     str(option.name): option
     for option in worker.params
-    if isinstance(option, click.Option) and option.name not in _LEFT_OUT
+    if isinstance(option, click.Option) and option.name not in _UNSUPPORTED_OPTIONS
 }
 
 
