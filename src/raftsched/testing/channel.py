@@ -26,13 +26,13 @@ def _closed() -> grpc.aio.AioRpcError:
 
 
 class _ServerCall:
-    """The node's end of one call, and the context that its service sees. `answer` takes bytes, then the call's end."""
+    """The node's end of one call, and the context that its service sees. `response` takes bytes, then the call's end."""
 
-    def __init__(self, metadata: Metadata, timeout_s: float | None, answer: Callable[[object], None]) -> None:
+    def __init__(self, metadata: Metadata, timeout_s: float | None, response: Callable[[object], None]) -> None:
         self.requests: asyncio.Queue[Any] = asyncio.Queue()
         self._metadata = metadata
         self._deadline_s = None if timeout_s is None else time.monotonic() + timeout_s
-        self._respond = answer
+        self._respond = response
         self._end: object = _closed()
 
     async def serve(self, node: LocalNode, method: str) -> None:
@@ -47,9 +47,9 @@ class _ServerCall:
     async def _run_handler(self) -> None:
         handler = self._handler
         request = None if handler.request_streaming else await self.read()
-        answer = await (handler.unary_unary or handler.unary_stream or handler.stream_stream)(request, self)
+        response = await (handler.unary_unary or handler.unary_stream or handler.stream_stream)(request, self)
         if not handler.response_streaming:
-            await self.write(answer)
+            await self.write(response)
 
     async def read(self) -> Any:
         data = await self.requests.get()
@@ -105,10 +105,10 @@ class _Call:
         """The node is always there."""
 
     async def read(self) -> Any:
-        answer = await self._responses.get()
-        if isinstance(answer, BaseException):
-            raise answer
-        return self._deserialize(answer) if isinstance(answer, bytes) else answer
+        response = await self._responses.get()
+        if isinstance(response, BaseException):
+            raise response
+        return self._deserialize(response) if isinstance(response, bytes) else response
 
     def cancel(self) -> None:
         self._responses.put_nowait(asyncio.CancelledError())
@@ -124,10 +124,10 @@ class _Call:
         except RuntimeError:
             self._responses.put_nowait(_closed())
 
-    def _respond(self, answer: object) -> None:
+    def _respond(self, response: object) -> None:
         # Nobody waits for the answer if the client's event loop has ended.
         with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._responses.put_nowait, answer)
+            self._loop.call_soon_threadsafe(self._responses.put_nowait, response)
 
 
 class LocalChannel:
