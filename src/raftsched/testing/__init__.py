@@ -1,7 +1,7 @@
 """Support for the tests of applications: a real node in the test's process, with a clock that the test moves.
 
 `cluster.py` is the test's side. `node.py` runs the engine, and `channel.py` carries the clients' calls to it.
-`working.py` decides which worker runs next and where the clock stops, `shift.py` is a worker's session, and
+`work_loop.py` decides which worker runs next and where the clock stops, `worker_session.py` is a worker's session, and
 `attempts.py` calls the handlers.
 """
 

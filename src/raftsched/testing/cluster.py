@@ -24,8 +24,8 @@ from raftsched.client.worker.output import copy_logs, copy_prints
 from raftsched.testing.attempts import Ran
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
-from raftsched.testing.shift import EPOCH
-from raftsched.testing.working import WorkLoop
+from raftsched.testing.work_loop import WorkLoop
+from raftsched.testing.worker_session import EPOCH
 
 T = TypeVar("T")
 # A span, in seconds or as a timedelta, or the time at its end.

@@ -11,7 +11,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import Context, ExecutionState, InvalidField, RetryPolicy, Snooze, Worker, current_context
-from raftsched.testing import HandlerFailed, LocalCluster, working
+from raftsched.testing import HandlerFailed, LocalCluster, work_loop
 from tests.unit.testing.conftest import MONDAY
 
 
@@ -227,8 +227,8 @@ def test_jobs_that_send_themselves_without_end_are_stopped(
     def again() -> None:
         again.send()
 
-    monkeypatch.setattr(working, "MAX_ATTEMPTS_PER_INSTANT", 6)
-    monkeypatch.setattr(working, "_MOST_IN_A_SHIFT", 3)
+    monkeypatch.setattr(work_loop, "MAX_ATTEMPTS_PER_INSTANT", 6)
+    monkeypatch.setattr(work_loop, "_MOST_IN_A_SHIFT", 3)
     cluster.add_worker(app)
     again.send()
     with pytest.raises(RuntimeError, match="not idle after 6 attempts"):

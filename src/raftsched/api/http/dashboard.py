@@ -10,9 +10,9 @@ from pathlib import Path
 
 from aiohttp import web
 
-from raftsched.api.http.joined_modules import join_modules
+from raftsched.api.http.bundler import join_modules
+from raftsched.api.http.cross_site import member_origins
 from raftsched.api.http.routes import ROUTES
-from raftsched.api.http.sites import member_origins
 from raftsched.api.ports import Core
 from raftsched.model.job_settings import SETTINGS
 

@@ -8,7 +8,7 @@ from typing import Any
 from aiohttp import web
 from google.protobuf.message_factory import GetMessageClass
 
-from raftsched.api.http import scope
+from raftsched.api.http import empty_filters
 from raftsched.api.http.bodies import parse_body
 from raftsched.api.http.mapping.query import query_document
 from raftsched.api.http.mapping.reading import read_into, set_path
@@ -29,11 +29,11 @@ def request_message(
     if document and not route.has_body:
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
     read_into(message, document)
-    scope.refuse_empty_conditions(message, document)
+    empty_filters.refuse_empty_conditions(message, document)
     with attributed_to("parameter"):
-        scope.refuse_empty_namespace(message, request.query)
+        empty_filters.refuse_empty_namespace(message, request.query)
         _read_query(message, route, request)
-        scope.refuse_not_recurring(message, request.query)
+        empty_filters.refuse_not_recurring(message, request.query)
         for name, text in variables.items():
             if name != route.id_or_name or path_id is not None:
                 set_path(message, route.variables[name], text, (name,))

@@ -13,7 +13,7 @@ from aiohttp.typedefs import Handler
 from raftsched.api.access.required_roles import METRICS, WHO_AM_I
 from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
-from raftsched.api.http import sites
+from raftsched.api.http import cross_site
 from raftsched.api.http.access import Access, summary_of
 from raftsched.api.http.calls import LocalCalls
 from raftsched.api.http.connection import Connection, connection_of
@@ -119,16 +119,16 @@ class HttpServer:
 
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if request.path not in PROBES:
-            sites.check_host(request, self._listener.names)
+            cross_site.check_host(request, self._listener.names)
         if not request.path.startswith(GUARDED) or request.path == "/api/openapi.json":
             return await handler(request)
-        if sites.is_from_another_site(request, self._listener.url):
+        if cross_site.is_from_another_site(request, self._listener.url):
             origin = request.headers.get("Origin")
-            if origin is None or origin not in await sites.member_origins(self._core):
+            if origin is None or origin not in await cross_site.member_origins(self._core):
                 raise Problem("CROSS_SITE_REQUEST", "Only pages that the cluster's own nodes serve may call this API.")
             request[_MEMBER_ORIGIN] = origin
             if request.method == "OPTIONS":
-                return web.Response(status=204, headers=sites.PREFLIGHT_HEADERS)
+                return web.Response(status=204, headers=cross_site.PREFLIGHT_HEADERS)
         if self._draining:
             raise NodeDraining()
         return await handler(request)
@@ -171,4 +171,4 @@ async def _add_headers(request: web.Request, response: web.StreamResponse) -> No
     response.headers.setdefault("Cache-Control", "no-store")
     response.headers.update({"X-Content-Type-Options": "nosniff", "Server": "raftsched"})
     if origin := request.get(_MEMBER_ORIGIN):
-        response.headers.update(sites.cors_headers(origin))
+        response.headers.update(cross_site.cors_headers(origin))

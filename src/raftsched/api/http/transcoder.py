@@ -19,12 +19,12 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.reading import set_path
 from raftsched.api.http.mapping.shapes import fields_along
 from raftsched.api.http.mapping.writing import document_of
+from raftsched.api.http.path_ids import id_in_path
 from raftsched.api.http.problems import Problem
 from raftsched.api.http.requests import attributed_to, locate, request_message, wanted_etags
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route, refuse_other_verb
 from raftsched.api.http.streams import EventStreams, send_backup
-from raftsched.api.http.subject import id_in_path
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")

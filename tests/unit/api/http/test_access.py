@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.api.http.cross_site import member_origins
 from raftsched.api.http.routes import ROUTES
-from raftsched.api.http.sites import member_origins
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
 from raftsched.node.config import TlsFiles
 from tests.unit.api.http.support import NIGHTLY, Http, serving_http

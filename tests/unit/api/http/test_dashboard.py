@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from raftsched.api.http.bundler import join_modules
 from raftsched.api.http.dashboard import DIRECTORY
-from raftsched.api.http.joined_modules import join_modules
 from tests.unit.api.http.support import Http
 
 

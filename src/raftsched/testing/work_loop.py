@@ -9,7 +9,7 @@ from raftsched.client.worker.app import Worker
 from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
 from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.node import ADDRESS, LocalNode
-from raftsched.testing.shift import WorkerSession, has_ready
+from raftsched.testing.worker_session import WorkerSession, has_ready
 
 # So many attempts at one time of day are taken for handlers that send jobs to each other without end.
 MAX_ATTEMPTS_PER_INSTANT = 20_000
