@@ -27,13 +27,13 @@ class Backend(TransactionTestCase):
         self.cluster.raise_errors = False
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
-        self.heard = []
+        self.received = []
         for signal in (signals.task_enqueued, signals.task_started, signals.task_finished):
-            signal.connect(self.hear)
-            self.addCleanup(signal.disconnect, self.hear)
+            signal.connect(self.receive)
+            self.addCleanup(signal.disconnect, self.receive)
 
-    def hear(self, sender, task_result, **_):
-        self.heard.append((sender, task_result.status, task_result.attempts, sys.exc_info()[0]))
+    def receive(self, sender, task_result, **_):
+        self.received.append((sender, task_result.status, task_result.attempts, sys.exc_info()[0]))
 
     def finished(self, result):
         self.cluster.advance(timedelta(hours=3))
@@ -50,7 +50,7 @@ class Backend(TransactionTestCase):
         result = self.finished(sent)
         assert (result.status, result.return_value, result.errors, result.attempts) == ("SUCCESSFUL", [1, 2], [], 1)
         assert result.started_at == result.last_attempted_at <= result.finished_at
-        assert self.heard == [
+        assert self.received == [
             (RaftschedBackend, "READY", 0, None),
             (RaftschedBackend, "RUNNING", 1, None),
             (RaftschedBackend, "SUCCESSFUL", 1, None),
@@ -64,7 +64,7 @@ class Backend(TransactionTestCase):
         sent = await count_orders.aenqueue()
         await self.cluster.arun_until_idle()
         assert (await count_orders.aget_result(sent.id)).return_value == 1
-        assert [status for _, status, *_ in self.heard] == ["READY", "RUNNING", "SUCCESSFUL"]
+        assert [status for _, status, *_ in self.received] == ["READY", "RUNNING", "SUCCESSFUL"]
 
     def test_a_deferred_task_waits(self):
         later = self.cluster.now + timedelta(hours=2)
@@ -88,7 +88,7 @@ class Backend(TransactionTestCase):
         assert mapped == sorted(mapped)
         assert set(mapped) == set(range(10))
 
-    def test_the_context_tells_the_attempt_and_earlier_errors(self):
+    def test_the_context_has_the_attempt_and_earlier_errors(self):
         sent = succeed_at.using(priority=7).enqueue(3)
         self.cluster.run_until_idle()
         sent.refresh()
@@ -108,10 +108,12 @@ class Backend(TransactionTestCase):
             ("excluded", 1, KeyError),
             ("result", 1, PermanentError),
         ):
-            self.heard.clear()
+            self.received.clear()
             result = self.finished(fail.enqueue(how))
             assert (result.status, result.attempts, result.errors[-1].exception_class) == ("FAILED", attempts, kind)
-            assert [heard[1:] for heard in self.heard if heard[1] == "FAILED"] == [("FAILED", attempts, kind)]
+            assert [received[1:] for received in self.received if received[1] == "FAILED"] == [
+                ("FAILED", attempts, kind)
+            ]
         assert self.cluster.jobs()[0].run_timeout == timedelta(seconds=30)
 
     def test_options_are_the_defaults_of_tasks_and_old_attempts_still_count(self):
@@ -120,7 +122,7 @@ class Backend(TransactionTestCase):
             result = self.finished(succeed_at.enqueue(14))
         assert (result.status, result.attempts) == ("SUCCESSFUL", 14)
 
-    def test_a_cancelled_task_has_failed_and_a_replayed_one_goes_on(self):
+    def test_a_cancelled_task_has_failed_and_a_replayed_one_continues(self):
         sent = add.using(run_after=self.cluster.now + timedelta(hours=1)).enqueue(1)
         self.cluster.client.cancel(job_name(sent.id))
         result = self.finished(sent)

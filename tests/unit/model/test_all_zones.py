@@ -77,7 +77,7 @@ def offset_of(moment: datetime, zone: str) -> timedelta:
     return offset
 
 
-def walk(change: Change) -> tuple[list[datetime], list[datetime]] | None:
+def scan_minutes(change: Change) -> tuple[list[datetime], list[datetime]] | None:
     """Each minute around a change, and what the wall clock shows; None where it does not change on whole minutes."""
     tz = load_zone(change.zone)
     count = int((LEAD + WINDOW) / MINUTE) + 1
@@ -86,7 +86,7 @@ def walk(change: Change) -> tuple[list[datetime], list[datetime]] | None:
     return (minutes, walls) if all(wall.second == 0 for wall in walls) else None
 
 
-def walked(
+def scanned_ticks(
     minutes: list[datetime], walls: list[datetime], times: tuple[str, str], gap: Gap, fold: Fold
 ) -> Iterator[datetime]:
     wanted_minutes, wanted_hours = numbers(times[0], 60), numbers(times[1], 24)
@@ -116,19 +116,19 @@ def ms(moment: datetime) -> int:
     return int(moment.timestamp() * 1000)
 
 
-def compare_with_walk(change: Change, times: tuple[str, str], gap: Gap, fold: Fold) -> None:
-    found = walk(change)
+def compare_with_scan(change: Change, times: tuple[str, str], gap: Gap, fold: Fold) -> None:
+    found = scan_minutes(change)
     if found is None:
         return
     after_ms, until_ms = ms(change.before), ms(change.before + WINDOW)
-    expected = [ms(minute) for minute in walked(*found, times, gap, fold)]
+    expected = [ms(minute) for minute in scanned_ticks(*found, times, gap, fold)]
     schedule = CronSchedule((f"{times[0]} {times[1]} * * *",), change.zone, gap=gap, fold=fold)
     ticks = ticks_after(schedule, after_ms, count=10_000, until_ms=until_ms)
     assert ticks == [tick for tick in expected if after_ms < tick <= until_ms], (change, times, gap, fold)
     assert all(earlier < later for earlier, later in pairwise(ticks))
 
 
-def cronsim_knows(change: Change) -> bool:
+def is_cronsim_reliable(change: Change) -> bool:
     """It walks from hour to hour: it misses times where clocks change by less, or around midnight."""
     before, after = offset_of(change.before, change.zone), offset_of(change.before + timedelta(days=1), change.zone)
     if abs(after - before) != timedelta(hours=1) or after % timedelta(hours=1):
@@ -141,7 +141,7 @@ def cronsim_knows(change: Change) -> bool:
 
 
 def compare_with_cronsim(change: Change, times: tuple[str, str]) -> None:
-    if not cronsim_knows(change):
+    if not is_cronsim_reliable(change):
         return
     expression = f"{times[0]} {times[1]} * * *"
     expected: list[int] = []
@@ -156,20 +156,20 @@ def compare_with_cronsim(change: Change, times: tuple[str, str]) -> None:
     assert ticks_after(schedule, ms(change.before), count=10_000, until_ms=until_ms) == expected, (change, times)
 
 
-def test_a_sample_of_changes_ticks_as_a_walk_over_the_minutes_says() -> None:
+def test_sampled_clock_changes_match_a_minute_scan() -> None:
     compared = 0
     for number, change in enumerate(sample(zones=40, each=3)):
         for offset in range(3):
             gap, fold = POLICIES[(number + offset) % len(POLICIES)]
-            compare_with_walk(change, TIMES[(number + 4 * offset) % len(TIMES)], gap, fold)
+            compare_with_scan(change, TIMES[(number + 4 * offset) % len(TIMES)], gap, fold)
             compared += 1
     assert compared > 200
 
 
-def test_a_sample_of_changes_ticks_as_cronsim_says() -> None:
+def test_sampled_clock_changes_match_cronsim() -> None:
     known = 0
     for number, change in enumerate(sample(zones=40, each=3)):
-        known += cronsim_knows(change)
+        known += is_cronsim_reliable(change)
         for offset in range(3):
             compare_with_cronsim(change, TIMES[(number + 4 * offset) % len(TIMES)])
     assert known > 20
@@ -177,9 +177,9 @@ def test_a_sample_of_changes_ticks_as_cronsim_says() -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("zone", sorted(zone_names()))
-def test_all_changes_of_all_zones_tick_as_both_oracles_say(zone: str) -> None:
+def test_all_clock_changes_of_all_zones_match_both_oracles(zone: str) -> None:
     for change in changes(zone):
         for times in TIMES:
             compare_with_cronsim(change, times)
             for gap, fold in POLICIES:
-                compare_with_walk(change, times, gap, fold)
+                compare_with_scan(change, times, gap, fold)

@@ -121,7 +121,7 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
         ("0 " * 1000, "longer than 1000 characters"),
     ],
 )
-def test_a_wrong_expression_is_told_what_would_be_right(expression: str, message: str) -> None:
+def test_an_invalid_expression_is_refused_with_advice(expression: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
         parse_cron(expression)
     assert caught.value.field == "expression"
@@ -161,7 +161,7 @@ def test_whitespace_does_not_make_another_schedule() -> None:
     assert normalized(" 0  2\t* * * ") == "0 2 * * *"
 
 
-def test_every_day_of_27_years_matches_as_a_plain_look_at_the_calendar_says() -> None:
+def test_day_fields_match_a_naive_check_for_27_years() -> None:
     # 27 years from 2001 hold every pair of month length and first day of the week but one leap February.
     cron = parse_cron("0 0 15W,LW,3 * 5L,1#2,7")
     days = [datetime(2001, 1, 1) + timedelta(days=day) for day in range(27 * 365)]

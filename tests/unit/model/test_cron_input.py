@@ -17,7 +17,7 @@ def numbers(expression: str, field: int) -> set[int]:
     ("field", "allowed"),
     [(0, range(60)), (1, range(60)), (2, range(24)), (3, range(1, 29)), (4, range(1, 13)), (5, range(7))],
 )
-def test_each_number_of_a_field_is_somebodys(field: int, allowed: range) -> None:
+def test_h_can_pick_every_number_of_a_field(field: int, allowed: range) -> None:
     assert numbers("H H H H H H", field) == set(allowed)
 
 
@@ -27,7 +27,7 @@ def test_the_same_name_always_gets_the_same_number() -> None:
     assert resolve_expression(" h  H * *  H", "nightly") == "29 18 * * 5"
 
 
-def test_a_range_and_a_step_narrow_it() -> None:
+def test_a_range_and_a_step_narrow_h() -> None:
     assert numbers("H(10-14) * * * *", 0) == {10, 11, 12, 13, 14}
     assert {resolve_expression("H/15 * * * *", f"job-{seed}") for seed in range(500)} == {
         f"{first}-59/15 * * * *" for first in range(15)
@@ -47,7 +47,7 @@ def test_other_terms_of_a_list_stay() -> None:
     assert not is_hashed("@hourly")
 
 
-def test_what_is_resolved_is_a_cron_expression() -> None:
+def test_a_resolved_expression_is_valid_cron() -> None:
     for seed in range(200):
         parse_cron(resolve_expression("H/7 H(3-9)/2 H H/5 H", f"job-{seed}"))
 
@@ -61,14 +61,14 @@ def test_what_is_resolved_is_a_cron_expression() -> None:
         ("0 H(0-3)/5 * * *", "hour `H(0-3)/5`: a step is 1–4 here"),
     ],
 )
-def test_a_wrong_h_is_told_what_would_be_right(expression: str, message: str) -> None:
+def test_an_invalid_h_is_refused_with_advice(expression: str, message: str) -> None:
     with pytest.raises(InvalidField) as caught:
         resolve_expression(expression, "nightly")
     assert (caught.value.field, caught.value.message) == ("expression", message)
 
 
 @pytest.mark.parametrize("expression", ["H() * * * *", "H-5 * * * *", "HH * * * *", "0 0 HW * *", "0 0 * * H#2"])
-def test_an_h_that_is_not_understood_is_refused_when_it_is_parsed(expression: str) -> None:
+def test_a_malformed_h_is_refused_by_the_parser(expression: str) -> None:
     with pytest.raises(InvalidField):
         parse_cron(resolve_expression(expression, "nightly"))
 
@@ -86,7 +86,7 @@ def test_an_h_that_is_not_understood_is_refused_when_it_is_parsed(expression: st
         ("rate(1 day)", DAY_MS),
     ],
 )
-def test_every_is_a_span_of_time(expression: str, expected: int | None) -> None:
+def test_every_gives_an_interval(expression: str, expected: int | None) -> None:
     assert every_ms(expression) == expected
 
 
@@ -128,7 +128,7 @@ def test_other_dialects_are_translated(foreign: str, stored: str) -> None:
         ("at(2030-01-01T00:00:00)", "--run-at"),
     ],
 )
-def test_a_form_without_a_sure_translation_is_refused_with_advice(foreign: str, advice: str) -> None:
+def test_an_ambiguous_dialect_form_is_refused_with_advice(foreign: str, advice: str) -> None:
     with pytest.raises(InvalidField, match=advice):
         resolve_expression(foreign, "a")
 

@@ -18,7 +18,7 @@ def _final(rule: Rule, outcomes: tuple[str, ...]) -> bool:
     }[rule]
 
 
-def _judge(rule: Rule, total: int, outcomes: tuple[str, ...]) -> Verdict:
+def _evaluate(rule: Rule, total: int, outcomes: tuple[str, ...]) -> Verdict:
     return evaluate_rule(
         rule, total, succeeded=outcomes.count("s"), failed=outcomes.count("f"), skipped=outcomes.count("k")
     )
@@ -26,12 +26,12 @@ def _judge(rule: Rule, total: int, outcomes: tuple[str, ...]) -> Verdict:
 
 @pytest.mark.parametrize("rule", Rule)
 @pytest.mark.parametrize("total", [1, 2, 3])
-def test_a_verdict_is_what_every_way_to_go_on_leads_to(rule: Rule, total: int) -> None:
+def test_a_verdict_agrees_with_every_outcome_of_the_remaining_upstreams(rule: Rule, total: int) -> None:
     """MET and NEVER are final; NOT_YET is said only while both ends are possible, or the rest has to end first."""
     for known in range(total + 1):
         for outcomes in itertools.product("sfk", repeat=known):
             ends = {_final(rule, (*outcomes, *rest)) for rest in itertools.product("sfk", repeat=total - known)}
-            verdict = _judge(rule, total, outcomes)
+            verdict = _evaluate(rule, total, outcomes)
             if verdict is Verdict.NEVER:
                 assert ends == {False}
             elif verdict is Verdict.MET:
@@ -43,8 +43,8 @@ def test_a_verdict_is_what_every_way_to_go_on_leads_to(rule: Rule, total: int) -
 
 
 def test_any_success_does_not_wait_for_the_others() -> None:
-    assert _judge(Rule.ANY_SUCCESS, 3, ("s",)) is Verdict.MET
-    assert _judge(Rule.ALL_DONE, 3, ("s", "f")) is Verdict.NOT_YET
+    assert _evaluate(Rule.ANY_SUCCESS, 3, ("s",)) is Verdict.MET
+    assert _evaluate(Rule.ALL_DONE, 3, ("s", "f")) is Verdict.NOT_YET
 
 
 def test_rules_have_the_numbers_of_the_api() -> None:
@@ -93,7 +93,7 @@ def test_a_long_cycle_is_shown_in_part() -> None:
     )
 
 
-def test_an_unknown_name_is_told_with_who_asks_for_it_and_what_is_like_it() -> None:
+def test_an_unknown_upstream_error_names_the_step_and_a_similar_name() -> None:
     with pytest.raises(UnknownNode) as raised:
         upstream_positions(["extract", "load"], [[], ["extract", "extrct"]], "nodes")
     assert raised.value.field == "nodes[1].depends_on[1]"

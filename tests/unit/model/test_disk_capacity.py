@@ -11,19 +11,19 @@ MIB, GIB = 1 << 20, 1 << 30
     ("total", "reserve"),
     [(400 * MIB, 100 * MIB), (2 * GIB, 256 * MIB), (20 * GIB, GIB), (100 * GIB, 2 * GIB), (4_096 * GIB, 2 * GIB)],
 )
-def test_the_reserve_suits_the_disk_and_somebody_is_told_long_before(total: int, reserve: int) -> None:
+def test_the_reserve_scales_with_the_disk_and_a_warning_comes_earlier(total: int, reserve: int) -> None:
     assert disk_capacity.default_reserve(total) == reserve
     assert disk_capacity.is_nearly_short(2 * reserve - 1, total, reserve)
     assert not disk_capacity.is_nearly_short(total // 2, total, reserve)
 
 
-def test_what_was_deleted_is_room_as_long_as_the_disk_has_some_for_the_log() -> None:
+def test_reusable_space_counts_only_while_the_disk_has_free_space_for_the_log() -> None:
     assert disk_capacity.usable_bytes(free=100, reusable=50) == 150
     assert disk_capacity.usable_bytes(free=100, reusable=5_000) == 400
     assert disk_capacity.usable_bytes(free=0, reusable=5_000) == 0
 
 
-def test_it_takes_more_room_to_go_on_than_to_stop() -> None:
+def test_a_shortage_ends_with_hysteresis() -> None:
     assert disk_capacity.is_short(99, 100, was_short=False)
     assert not disk_capacity.is_short(100, 100, was_short=False)
     assert disk_capacity.is_short(124, 100, was_short=True)
@@ -33,18 +33,18 @@ def test_it_takes_more_room_to_go_on_than_to_stop() -> None:
 
 @pytest.mark.parametrize("free", [0, MIB, 20 * MIB, 60 * MIB])
 @pytest.mark.parametrize("room", [125 * MIB, 200 * MIB, 100 * GIB])
-def test_enough_deleted_rows_end_the_shortage_and_bring_the_ballast_back(free: int, room: int) -> None:
+def test_enough_deleted_rows_end_the_shortage_and_bring_the_ballast_back(free: int, usable: int) -> None:
     reserve = 100 * MIB
-    free += disk_capacity.bytes_to_release(free, room - free, reserve)
+    free += disk_capacity.bytes_to_release(free, usable - free, reserve)
     assert free < reserve
-    assert not disk_capacity.is_short(disk_capacity.usable_bytes(free, room - free), reserve, was_short=True)
-    assert disk_capacity.ballast_size(free, room - free, reserve) == 25 * MIB
+    assert not disk_capacity.is_short(disk_capacity.usable_bytes(free, usable - free), reserve, was_short=True)
+    assert disk_capacity.ballast_size(free, usable - free, reserve) == 25 * MIB
 
 
-def test_a_disk_with_plenty_of_room_is_left_alone() -> None:
+def test_a_disk_with_ample_space_needs_no_release_or_ballast() -> None:
     assert disk_capacity.bytes_to_release(free=GIB, reusable=100 * GIB, reserve=100 * MIB) == 0
     assert disk_capacity.ballast_size(free=2 * GIB, reusable=0, reserve=100 * MIB) == 0
 
 
-def test_a_ballast_that_was_removed_stays_away_while_room_is_short() -> None:
+def test_a_removed_ballast_is_not_recreated_during_a_shortage() -> None:
     assert disk_capacity.ballast_size(free=110 * MIB, reusable=0, reserve=100 * MIB) == 0

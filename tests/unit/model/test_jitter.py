@@ -22,7 +22,7 @@ def test_both_ends_of_the_window_occur() -> None:
     assert {job_jitter_ms(job_id, 3) for job_id in range(1, 100)} == {0, 1, 2, 3}
 
 
-def test_neighbouring_jobs_are_spread_evenly() -> None:
+def test_consecutive_job_ids_are_spread_evenly() -> None:
     counts = [0] * 10
     for job_id in range(1, 10_001):
         counts[job_jitter_ms(job_id, 9)] += 1

@@ -5,7 +5,7 @@ from raftsched.model.errors import NodeTooOld
 from raftsched.model.levels import Release
 
 
-def test_nodes_talk_while_they_share_a_level() -> None:
+def test_releases_are_compatible_if_they_share_a_level() -> None:
     old, new = Release("old", 1, 1), Release("new", 1, 2)
     assert (old.is_compatible_with(new), new.is_compatible_with(old)) == (True, True)
     risen = new.at_level(2)

@@ -72,7 +72,7 @@ def test_the_delay_is_the_formula_within_rounding(
     attempt=st.integers(1, MAX_ATTEMPTS_MAX),
     jitter=st.floats(0.0, 1.0),
 )
-def test_jitter_only_shortens_and_by_no_more_than_its_share(execution: int, attempt: int, jitter: float) -> None:
+def test_jitter_shortens_the_delay_by_at_most_its_fraction(execution: int, attempt: int, jitter: float) -> None:
     full = plain(attempt)
     delay = backoff_ms(execution, attempt, initial_ms=1000, max_ms=3_600_000, multiplier=2.0, jitter=jitter)
     assert math.floor(full * (1 - jitter)) <= delay <= full
@@ -109,7 +109,7 @@ def test_full_jitter_takes_any_delay_up_to_the_whole_one_and_differs_between_att
     ]
 
 
-def test_an_error_is_not_retried_for_its_class_or_one_that_it_derives_from() -> None:
+def test_a_non_retryable_class_or_base_class_prevents_a_retry() -> None:
     classes = ["app.Declined", "app.PaymentError", "Exception"]
     assert is_retryable(classes, [])
     assert is_retryable(classes, ["app.Decline", "Declined", "ValueError"])

@@ -36,7 +36,7 @@ def ms(text: str, zone: str = "UTC") -> int:
     return int(moment.timestamp() * 1000)
 
 
-RIGHT_ANSWERS = [
+EXPECTED_TICKS = [
     ("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00", ["2026-03-29T03:00+02:00", "2026-03-30T02:30+02:00"]),
     ("30 2 * * *", "Europe/Berlin", "2026-10-24T12:00", ["2026-10-25T02:30+02:00", "2026-10-26T02:30+01:00"]),
     ("30 1 * * *", "America/New_York", "2026-10-31T12:00", ["2026-11-01T01:30-04:00", "2026-11-02T01:30-05:00"]),
@@ -117,15 +117,13 @@ RIGHT_ANSWERS = [
 ]
 
 
-@pytest.mark.parametrize(("expression", "zone", "after", "expected"), RIGHT_ANSWERS)
-def test_ticks_are_those_of_the_table_of_right_answers(
-    expression: str, zone: str, after: str, expected: list[str]
-) -> None:
+@pytest.mark.parametrize(("expression", "zone", "after", "expected"), EXPECTED_TICKS)
+def test_ticks_match_the_expected_table(expression: str, zone: str, after: str, expected: list[str]) -> None:
     ticks = ticks_after(CronSchedule((expression,), zone), ms(after, zone), count=len(expected))
     assert ticks == [ms(tick) for tick in expected]
 
 
-@pytest.mark.parametrize(("expression", "zone", "after", "expected"), RIGHT_ANSWERS)
+@pytest.mark.parametrize(("expression", "zone", "after", "expected"), EXPECTED_TICKS)
 def test_ticks_are_the_same_when_asked_for_one_by_one(
     expression: str, zone: str, after: str, expected: list[str]
 ) -> None:
@@ -159,7 +157,7 @@ def test_an_hour_that_does_not_exist_has_no_elapsed_time_tick_that_day() -> None
     assert tick == ms("2026-03-30T02:00+02:00")
 
 
-def test_within_the_second_pass_of_a_fold_a_fixed_tick_has_been() -> None:
+def test_a_fixed_tick_does_not_repeat_in_the_second_pass_of_a_fold() -> None:
     (tick,) = ticks_after(CronSchedule(("30 2 * * *",), "Europe/Berlin"), ms("2026-10-25T02:15+01:00"), count=1)
     assert tick == ms("2026-10-26T02:30+01:00")
 
@@ -170,7 +168,7 @@ def test_the_second_pass_of_a_fold_is_not_lost_when_the_next_local_match_is_a_ye
     assert ticks == [ms("2026-10-25T02:00+01:00"), ms("2026-10-25T02:30+01:00"), ms("2027-10-25T02:00+02:00")]
 
 
-def test_a_day_that_a_zone_left_out_fires_at_its_end() -> None:
+def test_a_tick_on_a_day_that_a_zone_skipped_fires_after_the_gap() -> None:
     # Samoa went from 29 to 31 December 2011.
     ticks = ticks_after(CronSchedule(("0 9 * * *",), "Pacific/Apia"), ms("2011-12-29T12:00", "Pacific/Apia"), count=2)
     assert ticks == [ms("2011-12-31T00:00+14:00"), ms("2011-12-31T09:00+14:00")]
@@ -210,7 +208,7 @@ def test_ticks_stop_at_until() -> None:
     ]
 
 
-def test_ticks_end_with_the_calendar() -> None:
+def test_ticks_end_with_the_last_supported_year() -> None:
     assert ticks_after(CronSchedule(("0 0 1 1 *",), "UTC"), ms("9997-06-01T00:00"), count=5) == [ms("9998-01-01T00:00")]
 
 
@@ -291,9 +289,7 @@ def test_ticks_are_those_cronsim_finds(where: tuple[str, datetime], expression: 
 
 @settings(max_examples=100, deadline=None)
 @given(where=ANYWHERE, expression=EXPRESSION)
-def test_ticks_are_those_that_somebody_watching_the_wall_clock_would_see(
-    where: tuple[str, datetime], expression: str
-) -> None:
+def test_ticks_match_the_local_times_of_the_expression(where: tuple[str, datetime], expression: str) -> None:
     zone, after = where
     tz, window = load_zone(zone), timedelta(hours=36)
     minutes = [after.astimezone(UTC) + timedelta(minutes=minute) for minute in range(36 * 60 + 1)]
@@ -360,7 +356,7 @@ def test_a_table_that_reaches_beyond_the_horizon_still_gets_a_few_ticks() -> Non
     assert [datetime.fromtimestamp(tick / 1000, UTC).year for tick in ticks] == [2044, 2048, 2052, 2056]
 
 
-def test_a_table_at_the_end_of_the_calendar_is_not_extended() -> None:
+def test_a_table_at_the_last_supported_year_is_not_extended() -> None:
     assert more_ticks(CronSchedule(("0 0 1 1 *",), "UTC"), ms("9998-01-01T00:00"), NOW_MS) == TickBatch(
         [], is_final=True, searched_ms=ms("9998-01-01T00:00")
     )

@@ -21,7 +21,7 @@ def ticks(schedule: CronSchedule) -> set[int]:
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Havana"])
-def test_the_marks_of_clock_changes_add_up_to_the_ticks(zone: str) -> None:
+def test_clock_change_annotations_account_for_the_ticks(zone: str) -> None:
     for (expression, daily), gap, fold in product(
         (("15,45 0-2 * * 0", 6), ("*/30 0-2 * * 0", 6), ("0 9 * * 0", 1)), Gap, Fold
     ):
@@ -35,7 +35,7 @@ def test_the_marks_of_clock_changes_add_up_to_the_ticks(zone: str) -> None:
 
 
 @pytest.mark.parametrize("moves", [False, True])
-def test_the_marks_of_calendars_add_up_to_the_ticks(moves: bool) -> None:
+def test_calendar_annotations_account_for_the_ticks(moves: bool) -> None:
     days = ["2020-12-31", "2021-01-01", "2021-03-28", "2021-05-06", "2021-05-07"]
     calendar = calendar_of(days, [(START_MS + 200 * DAY_MS, START_MS + 215 * DAY_MS)])
     bare = CronSchedule(("30 2,14 * * thu,sun",), "Europe/Berlin")

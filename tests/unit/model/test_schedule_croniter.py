@@ -40,7 +40,7 @@ DIALECTS_DIFFER = [
 ]
 
 
-def ours(expression: str, after: datetime, count: int) -> list[int] | None:
+def raftsched_ticks(expression: str, after: datetime, count: int) -> list[int] | None:
     """Ticks in milliseconds; None when the expression is refused."""
     try:
         return ticks_after(CronSchedule((expression,), str(after.tzinfo)), int(after.timestamp() * 1000), count=count)
@@ -48,7 +48,7 @@ def ours(expression: str, after: datetime, count: int) -> list[int] | None:
         return None
 
 
-def theirs(expression: str, after: datetime, count: int) -> list[int] | None:
+def croniter_ticks(expression: str, after: datetime, count: int) -> list[int] | None:
     """The same from croniter, with seconds first and Vixie cron's rule for a day field that begins with `*`."""
     try:
         ticks = croniter(expression, after, second_at_beginning=True, implement_cron_bug=True)
@@ -58,9 +58,9 @@ def theirs(expression: str, after: datetime, count: int) -> list[int] | None:
 
 
 def assert_same_ticks(expression: str, after: datetime) -> None:
-    expected = theirs(expression, after, 8)
+    expected = croniter_ticks(expression, after, 8)
     assert expected
-    assert ours(expression, after, 8) == expected, f"{expression} after {after}"
+    assert raftsched_ticks(expression, after, 8) == expected, f"{expression} after {after}"
 
 
 def random_field(chance: random.Random, low: int, high: int) -> str:
@@ -103,10 +103,12 @@ def test_croniter_differs_as_listed(expression: str, after: datetime, our_ticks:
             return REFUSED
         return ", ".join(f"{datetime.fromtimestamp(tick_ms / 1000, after.tzinfo):%m-%d %H:%M}" for tick_ms in ticks_ms)
 
-    assert shown(ours(expression, after, 2)) == our_ticks
-    assert shown(theirs(expression, after, 2)) == their_ticks
+    assert shown(raftsched_ticks(expression, after, 2)) == our_ticks
+    assert shown(croniter_ticks(expression, after, 2)) == their_ticks
 
 
 @pytest.mark.parametrize(("expression", "after"), [case[:2] for case in CRONITER_IS_WRONG])
 def test_cronsim_agrees_with_us_where_croniter_is_wrong(expression: str, after: datetime) -> None:
-    assert ours(expression, after, 8) == [int(at.timestamp() * 1000) for at in islice(CronSim(expression, after), 8)]
+    assert raftsched_ticks(expression, after, 8) == [
+        int(at.timestamp() * 1000) for at in islice(CronSim(expression, after), 8)
+    ]

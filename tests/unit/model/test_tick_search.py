@@ -114,7 +114,7 @@ VARIANTS: list[tuple[str, str, str, list[str] | None, list[str] | None, list[str
 
 
 @pytest.mark.parametrize(("expression", "zone", "after", "skip", "last", "both"), VARIANTS)
-def test_the_table_of_right_answers_under_other_policies(
+def test_ticks_match_the_expected_table_under_other_policies(
     expression: str, zone: str, after: str, skip: list[str] | None, last: list[str] | None, both: list[str] | None
 ) -> None:
     default = CronSchedule((expression,), zone)
@@ -148,7 +148,7 @@ def test_elapsed_times_follow_real_time_whatever_the_policies_say(gap: Gap, fold
     assert ticks(schedule, "2026-03-29T01:31", 2) == ["2026-03-29T03:00+02:00", "2026-03-29T03:30+02:00"]
 
 
-def test_days_that_a_zone_left_out_obey_the_policy_too() -> None:
+def test_a_day_that_a_zone_skipped_follows_the_gap_policy() -> None:
     # Samoa went from 29 to 31 December 2011.
     schedule = CronSchedule(("0 9 * * *",), "Pacific/Apia", gap=Gap.SKIP)
     assert ticks(schedule, "2011-12-29T12:00", 1) == ["2011-12-31T09:00+14:00"]
@@ -183,13 +183,13 @@ def test_an_excluded_time_does_not_fire_at_the_end_of_a_gap() -> None:
     assert ticks(schedule, "2026-03-28T12:00", 1) == ["2026-03-30T02:30+02:00"]
 
 
-def test_whole_days_are_excluded_without_a_look_at_their_times() -> None:
+def test_whole_days_are_excluded_without_scanning_their_times() -> None:
     schedule = CronSchedule(("* * * * * *",), exclude=("* * * 1-11 *", "* * * * 0,6"))
     # The first Tuesday of December 2026.
     assert ticks(schedule, "2026-01-01T00:00", 1) == ["2026-12-01T00:00+00:00"]
 
 
-def test_start_is_inside_and_end_outside() -> None:
+def test_start_is_inclusive_and_end_exclusive() -> None:
     schedule = CronSchedule(("0 * * * *",), start_ms=ms("2026-01-01T05:00"), end_ms=ms("2026-01-01T07:00"))
     found = ["2026-01-01T05:00+00:00", "2026-01-01T06:00+00:00"]
     assert ticks(schedule, "2026-01-01T00:00", 9) == found
@@ -198,7 +198,7 @@ def test_start_is_inside_and_end_outside() -> None:
     assert ticks(shifted, "2026-01-01T00:00", 9) == ["2026-01-01T06:00+00:00", "2026-01-01T07:00+00:00"]
 
 
-def test_a_table_says_that_nothing_comes_after_it() -> None:
+def test_the_last_batch_of_ticks_is_final() -> None:
     schedule = CronSchedule(("0 * * * *",), end_ms=ms("2026-01-01T03:00"))
     batch = initial_ticks(schedule, ms("2026-01-01T00:00"))
     assert batch == TickBatch(
@@ -213,7 +213,7 @@ def test_a_schedule_of_which_everything_is_excluded_is_over() -> None:
     assert batch.is_final
 
 
-def test_a_search_in_vain_ends_and_can_be_taken_up_again() -> None:
+def test_a_fruitless_search_pauses_and_can_be_resumed() -> None:
     schedule = CronSchedule(
         ("* * * * * *",), exclude=("0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 1-30 * *")
     )
@@ -225,7 +225,7 @@ def test_a_search_in_vain_ends_and_can_be_taken_up_again() -> None:
     assert (batch.ticks_ms, batch.is_final, batch.searched_ms) == ([], False, SEARCH_MAX * 1000)
 
 
-def test_a_table_of_what_exclusions_leave_here_and_there_is_evaluated_a_few_ticks_at_a_time() -> None:
+def test_a_mostly_excluded_schedule_is_computed_in_small_batches() -> None:
     noon = CronSchedule(("* * * * *",), exclude=("1-59 * * * *", "* 0-11,13-23 * * *"))
     first = more_ticks(noon, 0, 0).ticks_ms
     assert 1 <= len(first) < 10
@@ -242,7 +242,7 @@ def test_looking_back_for_moved_ticks_does_not_make_a_table_shorter() -> None:
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Tokyo", "America/New_York"])
-def test_the_first_ticks_are_found_from_the_first_day_on_that_there_is(zone: str) -> None:
+def test_a_search_can_start_at_the_earliest_supported_date(zone: str) -> None:
     closed = Calendar(windows_ms=((ms("0001-01-01"), ms("0004-01-03")),))
     for schedule in (
         CronSchedule(("0 12 * * *",), zone),
@@ -278,7 +278,7 @@ def test_days_are_those_of_the_schedules_zone_and_windows_are_instants() -> None
     ]
 
 
-def test_a_long_window_costs_one_look() -> None:
+def test_a_long_window_is_skipped_in_one_step() -> None:
     decade = calendar_of([], [(ms("2026-01-01"), ms("2036-01-01"))])
     schedule = CronSchedule(("* * * * * *",), calendars=(CalendarUse(decade),))
     assert ticks(schedule, "2026-01-01T00:00", 1) == ["2036-01-01T00:00+00:00"]
@@ -292,7 +292,7 @@ def test_a_tick_moves_to_the_same_time_of_the_next_open_day_once() -> None:
     assert ticks(weekly, "2026-12-24T12:00", 2) == ["2026-12-27T09:00+01:00", "2027-01-01T09:00+01:00"]
 
 
-def test_a_day_is_open_when_no_exclusion_and_no_other_calendar_has_it() -> None:
+def test_a_day_is_open_if_no_exclusion_or_calendar_covers_it() -> None:
     monday = calendar_of(["2026-12-28"], [])
     schedule = CronSchedule(
         ("0 9 * * 5",),
@@ -326,14 +326,14 @@ class CountingZones:
     """The installed rules; counts how often they are asked for."""
 
     version = TZDATA.version
-    looks = 0
+    lookups = 0
 
     def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
-        self.looks += 1
+        self.lookups += 1
         return TZDATA.spans_of_year(name, year)
 
 
-def test_a_long_closed_time_is_not_searched_anew_for_each_tick() -> None:
+def test_moved_ticks_share_the_search_for_an_open_day() -> None:
     # Days of the schedule's zone, and instants, from the day after the start on.
     today = ms("2026-01-01") // DAY_MS
     by_day = Calendar(frozenset(range(today + 1, today + 101)))
@@ -344,7 +344,7 @@ def test_a_long_closed_time_is_not_searched_anew_for_each_tick() -> None:
         found = initial_ticks(schedule, ms("2026-01-01T22:00"), zones).ticks_ms
         assert found[:3] == [ms("2026-01-01T23:00"), ms("2026-04-12T00:00"), ms("2026-04-12T01:00")]
         # Once for each day and time of day, not for each pair of days.
-        assert zones.looks < 3 * 100 * 24
+        assert zones.lookups < 3 * 100 * 24
 
 
 def test_a_tick_is_left_out_when_no_day_of_the_next_366_is_open() -> None:
@@ -358,7 +358,7 @@ def test_a_tick_is_left_out_when_no_day_of_the_next_366_is_open() -> None:
     assert ticks(early, "2026-01-01T00:00", 1) == []
 
 
-def test_a_schedule_goes_on_after_half_a_year_that_is_closed() -> None:
+def test_a_schedule_resumes_after_a_window_of_half_a_year() -> None:
     closed = Calendar(windows_ms=((ms("2026-10-01"), ms("2027-04-01")),))
     schedule = CronSchedule(("*/15 * * * *",), exclude=("0 12 * * *",), calendars=(CalendarUse(closed, moves=True),))
     now_ms = ms("2026-09-30T23:50")
@@ -415,7 +415,7 @@ def matches(expression: str, wall: datetime) -> bool:
     return next(parse_cron(expression).local_times(wall_s, wall_s + 1), None) is not None
 
 
-def walked(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
+def scanned_ticks(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
     """The ticks within WINDOW, by looking at each minute and what the wall clock shows then."""
     tz = load_zone(schedule.time_zone)
     start = after.replace(second=0) - timedelta(days=2)
@@ -428,13 +428,13 @@ def walked(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
         datetime(1970, 1, 1).date() + timedelta(days=day) for use in schedule.calendars for day in use.calendar.days
     }
 
-    def left_out(wall: datetime) -> bool:
+    def is_excluded(wall: datetime) -> bool:
         return wall.date() in days or any(matches(expression, wall) for expression in schedule.exclude)
 
     last_seen = {wall: number for number, wall in enumerate(walls)}
     first_seen = {wall: number for number, wall in reversed(list(enumerate(walls)))}
     for number, (minute, wall) in enumerate(zip(minutes, walls, strict=True)):
-        if minute <= after or left_out(wall):
+        if minute <= after or is_excluded(wall):
             continue
         before = walls[number - 1]
         for expression in schedule.expressions:
@@ -448,7 +448,7 @@ def walked(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
                     fires = fires and last_seen[wall] == number
                 skipped = [before + timedelta(minutes=m) for m in range(1, int((wall - before).total_seconds()) // 60)]
                 if schedule.gap is Gap.SHIFT and any(
-                    matches(expression, gone) and not left_out(gone) and first_seen.get(gone, number) >= number
+                    matches(expression, gone) and not is_excluded(gone) and first_seen.get(gone, number) >= number
                     for gone in skipped
                 ):
                     fires = True
@@ -459,10 +459,10 @@ def walked(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
 
 @settings(max_examples=30, deadline=None)
 @given(case=schedules())
-def test_ticks_are_those_that_a_walk_over_the_minutes_finds(case: tuple[CronSchedule, datetime]) -> None:
+def test_ticks_match_a_minute_scan(case: tuple[CronSchedule, datetime]) -> None:
     schedule, after = case
     after_ms = int(after.timestamp() * 1000)
-    expected = [int(minute.timestamp() * 1000) for minute in walked(schedule, after)]
+    expected = [int(minute.timestamp() * 1000) for minute in scanned_ticks(schedule, after)]
     until_ms = int((after.replace(second=0) + WINDOW).timestamp() * 1000)
     assert ticks_after(schedule, after_ms, count=10_000, until_ms=until_ms) == expected
 

@@ -38,7 +38,7 @@ class RelayContract:
         with mock.patch.object(relay._table, "delete", side_effect=Killed), contextlib.suppress(Killed):
             relay.hand_over()
 
-    def test_a_job_arrives_whole_and_its_row_goes(self):
+    def test_a_job_arrives_intact_and_its_row_is_deleted(self):
         payload, retry = bytes(range(256)) * 1024, RetryPolicy(max_attempts=7)
         self.write(JobSpec("mail", payload=payload, delay=60, queue="slow", labels={"a": "ü"}, retry=retry))
         assert (self.relay().backlog().waiting, self.cluster.jobs()) == (1, [])
@@ -48,7 +48,7 @@ class RelayContract:
         assert job.run_at == self.cluster.now + timedelta(seconds=60)
         assert self.relay().backlog() == EMPTY
 
-    def test_more_rows_than_a_round_takes_are_handed_over(self):
+    def test_rows_beyond_one_round_are_sent(self):
         self.write(*(JobSpec("mail", payload=number) for number in range(ROUND_ROWS + 1)))
         assert self.relay().hand_over() == len(set(self.payloads())) == ROUND_ROWS + 1
 
@@ -90,7 +90,7 @@ class RelayContract:
         self.relay().discard(row.id)
         assert self.relay().backlog() == EMPTY
 
-    def test_refused_rows_are_set_aside_and_hold_nothing_up(self):
+    def test_rejected_rows_are_set_aside_and_block_no_others(self):
         holder = self.cluster.client.create("mail", name="taken", delay=60, payload="holder")
         refused = [JobSpec("mail", name="taken", payload="second"), JobSpec("mail", queue="No\0Queue")]
         self.write(*refused, JobSpec("mail", depends_on=[999]), JobSpec("mail", payload="fine"))

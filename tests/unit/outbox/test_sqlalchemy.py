@@ -76,7 +76,7 @@ class TestSessions(WithSqlite):
             assert of_editor.hand_over() == 1
         assert [row.error.partition(":")[0] for row in of_editor.set_aside()] == ["JobNotFound"]
 
-    def test_rows_wait_while_the_cluster_is_away(self):
+    def test_rows_wait_while_the_cluster_is_unavailable(self):
         self.write(JobSpec("mail"))
         with socket.socket() as silent:
             silent.bind(("127.0.0.1", 0))

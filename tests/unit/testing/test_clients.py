@@ -13,7 +13,7 @@ from raftsched.testing import cluster as cluster_module
 from tests.unit.api.support import running_api
 
 
-async def test_any_client_gets_the_nodes_own_answers_and_refusals(cluster: LocalCluster) -> None:
+async def test_any_client_gets_the_real_nodes_responses_and_errors(cluster: LocalCluster) -> None:
     with SyncClient() as blocking:
         job = blocking.create("mail", namespace="shop")
     async with Client(["scheduler.invalid:7101"]) as client:
@@ -45,15 +45,15 @@ async def test_a_connected_client_leaves_its_node_alone_while_a_cluster_is_open(
 
 
 def test_a_closed_cluster_leaves_no_thread_or_file() -> None:
-    def held() -> tuple[set[threading.Thread], set[str]]:
+    def open_resources() -> tuple[set[threading.Thread], set[str]]:
         return set(threading.enumerate()), set(os.listdir("/proc/self/fd"))
 
-    threads, files = held()
+    threads, files = open_resources()
     with LocalCluster() as cluster:
         cluster.client.create("mail")
         assert len(cluster.jobs()) == 1
-    assert held()[0] <= threads
-    assert held()[1] <= files
+    assert open_resources()[0] <= threads
+    assert open_resources()[1] <= files
 
 
 def test_a_wait_for_a_job_that_nobody_runs_ends_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,7 +63,7 @@ def test_a_wait_for_a_job_that_nobody_runs_ends_with_advice(monkeypatch: pytest.
 
 
 @pytest.mark.usefixtures("cluster")
-async def test_a_worker_that_serves_by_itself_answers_code_that_waits(app: Worker) -> None:
+async def test_a_worker_started_by_the_application_runs_awaited_jobs(app: Worker) -> None:
     @app.task
     async def double(number: int) -> int:
         return 2 * number

@@ -93,7 +93,7 @@ def test_a_schedule_catches_up_after_a_jump_past_all_planned_ticks(cluster: Loca
     assert [cluster.now - ran.scheduled_for for ran in cluster.run_until_idle()] == [timedelta(minutes=50)]
 
 
-def test_backfills_and_bulk_actions_go_on_by_themselves(cluster: LocalCluster) -> None:
+def test_backfills_and_bulk_actions_progress_unaided(cluster: LocalCluster) -> None:
     job = cluster.client.create("nothing", cron="10 * * * *")
     cluster.client.create_backfill(job.id, MONDAY - timedelta(hours=3), MONDAY)
     assert [ran.scheduled_for.hour for ran in cluster.advance(300)] == [21, 22, 23]
@@ -104,7 +104,7 @@ def test_backfills_and_bulk_actions_go_on_by_themselves(cluster: LocalCluster) -
 
 
 @pytest.mark.parametrize("until", [-1, "1h", datetime(2030, 1, 1), datetime(2020, 1, 1, tzinfo=UTC), float("nan")])
-def test_the_clock_refuses_a_time_that_is_none_or_past(cluster: LocalCluster, until: float) -> None:
+def test_the_clock_refuses_an_invalid_or_past_time(cluster: LocalCluster, until: float) -> None:
     with pytest.raises(InvalidField) as raised:
         cluster.advance(until)
     assert (raised.value.field, cluster.now) == ("until", MONDAY)

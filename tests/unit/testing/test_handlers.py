@@ -164,7 +164,7 @@ def test_a_handler_that_overruns_its_timeout_is_cancelled(app: Worker, cluster: 
         cluster.run_until_idle()
 
 
-def test_a_handler_hears_of_a_cancel(app: Worker, cluster: LocalCluster) -> None:
+def test_a_handler_is_notified_of_a_cancel(app: Worker, cluster: LocalCluster) -> None:
     @app.handler("quit")
     def quit_(context: Context) -> None:
         cluster.client.cancel_execution(context.execution_id)
@@ -202,7 +202,7 @@ def test_ctrl_c_gets_through_although_errors_are_not_raised(app: Worker, cluster
         cluster.advance(60)
 
 
-async def test_a_cancelled_test_cancels_its_handler_and_can_go_on(app: Worker, cluster: LocalCluster) -> None:
+async def test_a_cancelled_test_cancels_its_handler_and_can_continue(app: Worker, cluster: LocalCluster) -> None:
     began = asyncio.Event()
 
     @app.task

@@ -27,7 +27,7 @@ AT_ONCE = {"handler": "mail.send", "delay": "0s"}
 
 
 @dataclass
-class Answer:
+class Response:
     status: int
     headers: Mapping[str, str]
     body: bytes
@@ -50,19 +50,19 @@ class Http:
         self.url = url
         self.session = session
 
-    async def send(self, line: str, body: Any = None, **headers: str) -> Answer:
+    async def send(self, line: str, body: Any = None, **headers: str) -> Response:
         """Sends a line such as "GET /api/jobs". A body of bytes goes as it is, and `if_match=` is If-Match."""
         verb, path = line.split()
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         named = {name.replace("_", "-"): text for name, text in {"content_type": "application/json", **headers}.items()}
         url = URL(self.url + path, encoded=True)
         async with self.session.request(verb, url, data=data and io.BytesIO(data), headers=named) as response:
-            return Answer(response.status, response.headers, await response.read())
+            return Response(response.status, response.headers, await response.read())
 
     async def ok(self, line: str, body: Any = None, **headers: str) -> Any:
-        answer = await self.send(line, body, **headers)
-        assert answer.status in (200, 201), answer.body
-        return answer.json
+        response = await self.send(line, body, **headers)
+        assert response.status in (200, 201), response.body
+        return response.json
 
     @asynccontextmanager
     async def raw(self, data: bytes) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
@@ -76,10 +76,10 @@ class Http:
             writer.transport.abort()
 
 
-async def read_answer(reader: asyncio.StreamReader) -> Answer:
+async def read_response(reader: asyncio.StreamReader) -> Response:
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().splitlines()
     headers = dict(line.split(": ", 1) for line in lines)
-    return Answer(int(first.split()[1]), headers, await reader.readexactly(int(headers["Content-Length"])))
+    return Response(int(first.split()[1]), headers, await reader.readexactly(int(headers["Content-Length"])))
 
 
 @asynccontextmanager

@@ -35,8 +35,8 @@ async def test_a_token_must_match_exactly(api: Api) -> None:
         assert await http.ok("GET /api/access", **READER) == {"role": "read", "tokens": True}
         for wrong in ("Bearer", "Bearer r", "Bearer ü", "Basic " + "r" * 16):
             for path in ("/api/access", "/%61pi/access", "/metrics"):
-                answer = await http.send(f"GET {path}", authorization=wrong)
-                assert (answer.status, answer.headers["WWW-Authenticate"]) == (401, 'Bearer realm="raftsched"')
+                response = await http.send(f"GET {path}", authorization=wrong)
+                assert (response.status, response.headers["WWW-Authenticate"]) == (401, 'Bearer realm="raftsched"')
         await http.ok("GET /readyz")
 
 
@@ -67,7 +67,7 @@ async def test_https_is_served_with_a_certificate(api: Api, tmp_path: Path) -> N
         assert (response.url.scheme, (await response.json())["items"]) == ("https", [])
 
 
-async def test_only_known_names_and_addresses_are_answered(api: Api) -> None:
+async def test_only_known_host_names_and_ip_addresses_are_served(api: Api) -> None:
     async with serving_http(api, hosts=("Jobs.example",)) as http:
         for host in ("localhost:9", "192.0.2.7:8100", "[::1]:8100", "JOBS.example.:443"):
             await http.ok("GET /api/jobs", host=host)
@@ -88,18 +88,20 @@ async def test_only_known_names_and_addresses_are_answered(api: Api) -> None:
 )
 async def test_a_page_of_another_site_gets_nothing(http: Http, headers: dict[str, str]) -> None:
     for line in ("POST /api/jobs", "OPTIONS /api/jobs", "GET /api/backup"):
-        answer = await http.send(line, NIGHTLY, **headers)
-        assert answer.refusal == (403, "CROSS_SITE_REQUEST")
-        assert "Access-Control-Allow-Origin" not in answer.headers
+        response = await http.send(line, NIGHTLY, **headers)
+        assert response.refusal == (403, "CROSS_SITE_REQUEST")
+        assert "Access-Control-Allow-Origin" not in response.headers
     assert http.core.submitted == 0
 
 
-async def test_the_own_page_may_make_changes_also_through_a_proxy(http: Http) -> None:
+async def test_the_dashboard_may_make_changes_also_through_a_proxy(http: Http) -> None:
     await http.ok("POST /api/jobs", NIGHTLY, origin=http.url)
     await http.ok("POST /api/jobs", NIGHTLY, origin="https://proxy.example", sec_fetch_site="same-origin")
 
 
-async def test_the_loopback_of_another_machine_is_no_member(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_remote_members_loopback_url_is_not_a_trusted_origin(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+) -> None:
     peers = (
         PeerView(1, "127.0.0.1:7101", True, 0, http_url="http://127.0.0.1:8101"),
         PeerView(2, "two.example:7100", True, 0, http_url="http://127.0.0.1:8100"),

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from raftsched.api.http import bodies, connection
-from tests.unit.api.http.support import NIGHTLY, Http, read_answer
+from tests.unit.api.http.support import NIGHTLY, Http, read_response
 from tests.waiting import DEADLINE_S
 
 POST = b"POST /api/jobs HTTP/1.1\r\nHost: localhost\r\n"
@@ -41,9 +41,9 @@ async def _keeps_serving(http: Http, caplog: pytest.LogCaptureFixture) -> AsyncI
     ids=lambda value: value if isinstance(value, str) else "",
 )
 async def test_malformed_json_is_explained(http: Http, body: bytes, advice: str) -> None:
-    answer = await http.send("POST /api/jobs", body)
-    assert answer.refusal == MALFORMED
-    assert advice in answer.json["detail"]
+    response = await http.send("POST /api/jobs", body)
+    assert response.refusal == MALFORMED
+    assert advice in response.json["detail"]
 
 
 async def test_a_body_must_be_a_plain_json_object(http: Http) -> None:
@@ -56,7 +56,7 @@ async def test_a_body_must_be_a_plain_json_object(http: Http) -> None:
 async def test_a_large_body_is_refused_before_its_end(http: Http) -> None:
     for start in (POST + b"Content-Length: 9999999999\r\n\r\n", CHUNKED + b"ffffff\r\n" + bytes(3 << 20)):
         async with http.raw(start) as (reader, _):
-            assert (await read_answer(reader)).refusal == (413, "BODY_TOO_LARGE")
+            assert (await read_response(reader)).refusal == (413, "BODY_TOO_LARGE")
 
 
 async def test_a_body_that_would_swell_in_memory_is_not_parsed(http: Http) -> None:
@@ -68,7 +68,7 @@ async def test_a_body_that_would_swell_in_memory_is_not_parsed(http: Http) -> No
 async def test_a_body_that_is_cut_off_changes_nothing(http: Http, start: bytes) -> None:
     async with http.raw(start) as (reader, writer):
         writer.write_eof()
-        assert (await read_answer(reader)).refusal == MALFORMED
+        assert (await read_response(reader)).refusal == MALFORMED
         assert await reader.read() == b""
     async with http.raw(start):
         await http.ok("GET /healthz")
@@ -81,21 +81,23 @@ async def test_a_body_that_is_cut_off_changes_nothing(http: Http, start: bytes) 
 )
 async def test_bytes_that_are_not_http_are_refused(http: Http, data: bytes) -> None:
     async with http.raw(data) as (reader, _):
-        assert (await read_answer(reader)).refusal == MALFORMED
+        assert (await read_response(reader)).refusal == MALFORMED
 
 
-async def test_a_slow_request_is_given_up(http: Http) -> None:
+async def test_a_slow_request_times_out(http: Http) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(bodies, "STALL_TIMEOUT_S", 0.05)
         async with http.raw(UNFINISHED) as (reader, _):
-            assert (await read_answer(reader)).refusal == (408, "BODY_TOO_SLOW")
+            assert (await read_response(reader)).refusal == (408, "BODY_TOO_SLOW")
             assert await reader.read() == b""
         patch.setattr(connection, "IDLE_S", 0.05)
         async with http.raw(b"") as (reader, _):
             assert await reader.read() == b""
 
 
-async def test_large_bodies_share_a_bound_that_spares_small_ones(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_memory_bound_refuses_large_bodies_but_not_small_ones(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def until_large_body_gets(status: int) -> None:
         async with asyncio.timeout(DEADLINE_S):
             while (await http.send("POST /api/schedules:preview", preview + b" " * 20_000)).status != status:
@@ -109,7 +111,7 @@ async def test_large_bodies_share_a_bound_that_spares_small_ones(http: Http, mon
     await until_large_body_gets(200)
 
 
-async def test_an_idle_connection_makes_room_for_a_new_one(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_idle_connection_is_evicted_for_a_new_one(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "MAX_CONNECTIONS", 2)
     async with http.raw(b"") as (oldest, _), http.raw(b""):
         await http.ok("GET /healthz")

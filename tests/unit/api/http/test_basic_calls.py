@@ -25,10 +25,10 @@ def has(document: dict[str, Any], **expected: Any) -> bool:
 
 async def test_a_recurring_job_is_scheduled_for_the_first_tick_after_now(http: Http) -> None:
     set_clock(http, "2026-07-11T09:30:00Z")
-    answer = await http.send("POST /api/jobs", RECURRING, idempotency_key=KEY)
-    assert answer.status == 201
-    assert has(answer.json, job_id="1", status="SCHEDULED", next_run_at="2026-07-12T02:00:00Z", **RECURRING)
-    assert answer.headers["Location"] == "/api/jobs/1"
+    response = await http.send("POST /api/jobs", RECURRING, idempotency_key=KEY)
+    assert response.status == 201
+    assert has(response.json, job_id="1", status="SCHEDULED", next_run_at="2026-07-12T02:00:00Z", **RECURRING)
+    assert response.headers["Location"] == "/api/jobs/1"
 
 
 async def test_a_retried_registration_returns_the_stored_result(http: Http) -> None:
@@ -42,7 +42,7 @@ async def test_a_retried_registration_returns_the_stored_result(http: Http) -> N
     assert len((await http.ok("GET /api/jobs"))["items"]) == 1
 
 
-async def test_a_one_off_runs_at_its_time_and_its_dependent_after_it(http: Http) -> None:
+async def test_a_one_off_runs_at_its_time_and_its_downstream_after_it(http: Http) -> None:
     first = await http.ok("POST /api/jobs", {"type": "one_off", "run_at": "2030-07-12T04:00:00+02:00", "handler": "a"})
     assert has(first, type="one_off", status="SCHEDULED", next_run_at="2030-07-12T02:00:00Z")
     second = await http.ok("POST /api/jobs", {"type": "one_off", "depends_on": [first["job_id"]], "handler": "b"})
@@ -54,15 +54,15 @@ async def test_a_one_off_runs_at_its_time_and_its_dependent_after_it(http: Http)
         assert has(await http.ok(f"GET /api/jobs/{job['job_id']}?linearizable"), status="SUCCEEDED")
 
 
-async def test_a_cancel_answers_200_also_when_repeated(http: Http) -> None:
+async def test_a_cancel_returns_200_also_when_repeated(http: Http) -> None:
     await http.ok("POST /api/jobs", RECURRING)
     for job in ("job_1", "1"):
-        answer = await http.send(f"DELETE /api/jobs/{job}")
-        assert answer.status == 200
-        assert has(answer.json, job_id="1", status="CANCELLED")
+        response = await http.send(f"DELETE /api/jobs/{job}")
+        assert response.status == 200
+        assert has(response.json, job_id="1", status="CANCELLED")
 
 
-async def test_a_cancel_answers_409_while_an_execution_runs(http: Http) -> None:
+async def test_a_cancel_returns_409_while_an_execution_runs(http: Http) -> None:
     await http.ok("POST /api/jobs", AT_ONCE)
     http.core.fire()
     http.core.started(http.core.lease(http.core.open_session()))

@@ -20,8 +20,8 @@ from tests.waiting import DEADLINE_S
     ids=lambda text: text[:12],
 )
 async def test_a_json_payload_is_stored_and_shown_as_it_is(http: Http, api: Api, payload: str) -> None:
-    answer = await http.send("POST /api/jobs", f'{{"handler": "h", "delay": "1h", "payload": {payload}}}'.encode())
-    assert f'"payload":{payload},'.encode() in answer.body
+    response = await http.send("POST /api/jobs", f'{{"handler": "h", "delay": "1h", "payload": {payload}}}'.encode())
+    assert f'"payload":{payload},'.encode() in response.body
     job = (await api.jobs.GetJob(job_pb2.GetJobRequest(id=1))).job
     assert (job.payload.decode(), job.content_type) == (payload, "application/json")
 
@@ -73,10 +73,10 @@ async def test_other_payloads_take_other_keys(http: Http, given: dict[str, str],
 async def test_an_error_points_at_the_value_as_it_was_sent(http: Http, wrong: Any, pointer: str, advice: str) -> None:
     alone = await http.send("POST /api/jobs", NIGHTLY | wrong)
     in_batch = await http.send("POST /api/jobs:batch-create", {"jobs": [NIGHTLY, NIGHTLY | wrong]})
-    for answer, prefix in ((alone, ""), (in_batch, "/jobs/1")):
-        assert answer.refusal == (400, "INVALID_FIELD")
-        assert answer.json["errors"][0]["pointer"] == prefix + pointer
-        assert advice in answer.json["detail"]
+    for response, prefix in ((alone, ""), (in_batch, "/jobs/1")):
+        assert response.refusal == (400, "INVALID_FIELD")
+        assert response.json["errors"][0]["pointer"] == prefix + pointer
+        assert advice in response.json["detail"]
 
 
 @pytest.mark.parametrize(
@@ -93,21 +93,21 @@ async def test_an_error_points_at_the_value_as_it_was_sent(http: Http, wrong: An
     ],
 )
 async def test_an_error_names_the_parameter(http: Http, line: str, parameter: str) -> None:
-    answer = await http.send(line)
-    assert answer.refusal == (400, "INVALID_FIELD")
-    assert answer.json["errors"][0]["parameter"] == parameter
+    response = await http.send(line)
+    assert response.refusal == (400, "INVALID_FIELD")
+    assert response.json["errors"][0]["parameter"] == parameter
 
 
 async def test_unknown_paths_and_verbs_are_problems(http: Http) -> None:
     for path in ("/api/job", "/api/jobs/1:toggle", "/api/%0A", "/nothing"):
         assert (await http.send(f"GET {path}")).refusal == (404, "PATH_NOT_FOUND")
     for line, allowed in (("GET /api/jobs/1:pause", "POST"), ("PUT /api/access", "GET, HEAD")):
-        answer = await http.send(line)
-        assert (answer.refusal, answer.headers["Allow"]) == ((405, "METHOD_NOT_ALLOWED"), allowed)
+        response = await http.send(line)
+        assert (response.refusal, response.headers["Allow"]) == ((405, "METHOD_NOT_ALLOWED"), allowed)
     assert (await http.send("HEAD /api/jobs/")).status == 200
 
 
-async def test_a_name_stands_for_an_id(http: Http) -> None:
+async def test_a_path_accepts_a_name_instead_of_an_id(http: Http) -> None:
     name = "reports/zoë 100%:pause"
     await http.ok("POST /api/jobs", NIGHTLY | {"name": name, "namespace": "shop"})
     path = f"/api/jobs/{quote(name, safe='')}"
@@ -141,26 +141,26 @@ async def test_if_match_refuses_a_job_that_has_changed(http: Http) -> None:
         new = (await http.send("PATCH /api/jobs/1", {"priority": 1}, if_match=old, idempotency_key="k")).headers["ETag"]
     for stale in (old, '""'):
         for key in ({}, {"idempotency_key": "other"}):
-            answer = await http.send("PATCH /api/jobs/1", {"priority": 2}, if_match=stale, **key)
-            assert answer.refusal == (412, "ETAG_MISMATCH")
+            response = await http.send("PATCH /api/jobs/1", {"priority": 2}, if_match=stale, **key)
+            assert response.refusal == (412, "ETAG_MISMATCH")
         assert (await http.send("DELETE /api/jobs/1", if_match=stale)).refusal == (412, "ETAG_MISMATCH")
     await http.ok("PATCH /api/jobs/1", {"priority": 2}, if_match=f"{old}, {new}")
     await http.ok("DELETE /api/jobs/1", if_match="*")
 
 
-async def test_a_copy_of_a_request_under_way_gets_409(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
-    submit, arrived, may_go_on = http.core.submit, asyncio.Event(), asyncio.Event()
+async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+    submit, arrived, may_continue = http.core.submit, asyncio.Event(), asyncio.Event()
 
     async def slow_quorum(*arguments: Any) -> Any:
         arrived.set()
-        await may_go_on.wait()
+        await may_continue.wait()
         return await submit(*arguments)
 
     monkeypatch.setattr(http.core, "submit", slow_quorum)
     first = asyncio.create_task(http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))
     await asyncio.wait_for(arrived.wait(), DEADLINE_S)
     assert (await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")).refusal == (409, "REQUEST_UNDER_WAY")
-    may_go_on.set()
+    may_continue.set()
     assert (await first)["job_id"] == (await http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))["job_id"]
 
 
@@ -175,7 +175,7 @@ async def test_a_read_waits_for_min_index_and_outlasts_a_drain(http: Http, api: 
     assert (await read)["index"] == index
 
 
-async def test_a_bulk_create_answers_for_each_job_and_can_be_repeated(http: Http) -> None:
+async def test_a_bulk_create_returns_each_outcome_and_can_be_repeated(http: Http) -> None:
     body = {"requests": [NIGHTLY, NIGHTLY | {"priority": 10}, NIGHTLY]}
     for _ in range(2):
         first, second, third = (await http.ok("POST /api/jobs:bulk-create", body, idempotency_key="k"))["outcomes"]
@@ -193,8 +193,8 @@ async def test_a_node_in_trouble_is_alive_but_not_ready(http: Http) -> None:
     http.core.takes_work = False
     assert (await http.send("POST /api/jobs", NIGHTLY)).refusal == (507, "DISKS_NEARLY_FULL")
     http.core.has_quorum, http.core.health = False, cluster_pb2.NODE_HEALTH_NO_QUORUM
-    for answer in (await http.send("GET /readyz"), await http.send("POST /api/jobs", NIGHTLY)):
-        assert (answer.refusal, answer.headers["Retry-After"]) == ((503, "NO_QUORUM"), "1")
+    for response in (await http.send("GET /readyz"), await http.send("POST /api/jobs", NIGHTLY)):
+        assert (response.refusal, response.headers["Retry-After"]) == ((503, "NO_QUORUM"), "1")
     await http.ok("GET /healthz")
 
 

@@ -17,17 +17,17 @@ async def test_a_bulk_action_refuses_empty_conditions(http: Http) -> None:
     for key, value in (*empty.items(), ("recurring", False)):
         for path in ("bulk-actions", "bulk-actions:preview"):
             action = {"kind": "DELETE_JOBS", "jobs": {"handler": NIGHTLY["handler"], key: value}}
-            answer = await http.send(f"POST /api/{path}", action)
-            assert answer.refusal == REFUSED
-            assert f"/jobs/{key}" in answer.body.decode()
+            response = await http.send(f"POST /api/{path}", action)
+            assert response.refusal == REFUSED
+            assert f"/jobs/{key}" in response.body.decode()
     absent = {"handler": NIGHTLY["handler"], "queue": None, "unresolved": False}
     await http.ok("POST /api/bulk-actions", {"kind": "CANCEL_EXECUTIONS", "executions": absent})
 
 
-async def test_a_list_does_not_pass_recurring_jobs_off_as_one_offs(http: Http) -> None:
+async def test_a_list_refuses_recurring_false(http: Http) -> None:
     await http.ok("POST /api/jobs", NIGHTLY)
-    answer = await http.send("GET /api/jobs?recurring=false")
-    assert (answer.refusal, answer.json["errors"][0]["parameter"]) == (REFUSED, "recurring")
+    response = await http.send("GET /api/jobs?recurring=false")
+    assert (response.refusal, response.json["errors"][0]["parameter"]) == (REFUSED, "recurring")
     assert len((await http.ok("GET /api/jobs?recurring=true"))["items"]) == 1
 
 
@@ -55,8 +55,8 @@ async def test_an_empty_namespace_means_default_in_an_apply_and_is_refused_in_a_
     for namespace in ("", "other"):
         jobs = [NIGHTLY | {"name": "nightly"}]
         await http.ok("POST /api/apply", {"application": "shop", "namespace": namespace, "jobs": jobs})
-    answer = await http.send("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
-    assert answer.refusal == REFUSED
+    response = await http.send("POST /api/apply", {"application": "shop", "namespace": "", "prune": True})
+    assert response.refusal == REFUSED
     assert (await http.send("POST /api/apply?namespace=", {"application": "shop", "prune": True})).refusal == REFUSED
     assert (await http.ok("GET /api/jobs/nightly"))["status"] == "SCHEDULED"
     await http.ok("POST /api/apply", {"application": "shop", "prune": True})
@@ -74,7 +74,7 @@ async def test_an_empty_namespace_in_a_url_means_default_alone(http: Http) -> No
     assert (await http.ok("GET /api/jobs/nightly?namespace=other"))["status"] == "SCHEDULED"
 
 
-async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
+async def test_a_change_stays_within_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
     job = await sdk.create("h", name="nightly", cron="0 * * * *")
     workflow = await sdk.create_workflow([Node("a", JobSpec("h", cron="0 * * * *"))])
     for line in (
@@ -97,10 +97,10 @@ async def test_a_name_that_looks_like_an_id_never_changes_another(http: Http, ki
         await http.ok(f"POST /api/{kind}:ensure", wanted | {"name": name})
 
     async def reached(line: str) -> str:
-        answer = await http.send(line.replace(" ", f" /api/{kind}/"))
-        if answer.status != 200:
-            return answer.json["reason"]
-        return answer.json.get("job_id") or answer.json["id"]
+        response = await http.send(line.replace(" ", f" /api/{kind}/"))
+        if response.status != 200:
+            return response.json["reason"]
+        return response.json.get("job_id") or response.json["id"]
 
     for namespace, name in (
         ("default", "a"),

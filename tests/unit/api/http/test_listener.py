@@ -21,7 +21,7 @@ def url_of(*grpc_ports: int, **settings: str) -> str | None:
     return listener.url
 
 
-def test_the_default_port_gives_way_and_a_chosen_port_does_not() -> None:
+def test_only_the_default_port_falls_back_to_a_free_port() -> None:
     (port,) = free_ports(1)
     usual = f"127.0.0.1:{port + 1000}"
     assert url_of(port) == f"http://{usual}"

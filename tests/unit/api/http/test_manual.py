@@ -21,16 +21,16 @@ TEXT = PAGE.read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"^curl (.*\n(?: .*\n)*)(?:# (.*))?", "".join(code_blocks(PAGE, "sh")), re.MULTILINE)
 
 
-def excerpt(answer: Any, shown: Any) -> Any:
+def excerpt(response: Any, shown: Any) -> Any:
     """The parts of an answer that the page shows."""
     if isinstance(shown, dict):
-        return {key: excerpt(answer[key], value) for key, value in shown.items()}
+        return {key: excerpt(response[key], value) for key, value in shown.items()}
     if isinstance(shown, list):
-        return [excerpt(*pair) for pair in zip(answer, shown, strict=True)]
-    return shown if shown == "…" and answer is not None else answer
+        return [excerpt(*pair) for pair in zip(response, shown, strict=True)]
+    return shown if shown == "…" and response is not None else response
 
 
-async def test_the_examples_answer_as_their_comments_say(http: Http, tmp_path: Path) -> None:
+async def test_the_examples_return_what_their_comments_say(http: Http, tmp_path: Path) -> None:
     curl = f"{require_program('curl')} --disable --silent --noproxy '*' --write-out '%{{stderr}}%{{http_code}}'"
     assert len(EXAMPLES) > 25
     for arguments, comment in EXAMPLES:

@@ -18,20 +18,20 @@ async def replaced(api: Api, sdk: Client) -> None:
 
 
 @pytest.mark.parametrize("line", ["DELETE /api/jobs/a", "POST /api/jobs/a:delete"])
-async def test_an_end_with_if_match_stops_the_old_retry(api: Api, http: Http, line: str) -> None:
+async def test_ending_a_job_with_if_match_stops_its_predecessors_retry(api: Api, http: Http, line: str) -> None:
     assert (await http.send(line, if_match='"stale"')).refusal == (412, "ETAG_MISMATCH")
     await http.ok(line, if_match=(await http.send("GET /api/jobs/a")).headers["ETag"])
     assert run_all(api, 30) == []
 
 
-async def test_the_executions_of_a_name_include_the_old_ones(http: Http) -> None:
+async def test_the_executions_of_a_name_include_those_of_predecessors(http: Http) -> None:
     for path, jobs in (("a/executions", ["1"]), ("a/executions?namespace=default", ["1"]), ("3/executions", [])):
         assert [one["job_id"] for one in (await http.ok(f"GET /api/jobs/{path}"))["items"]] == jobs
     assert (await http.send("GET /api/jobs/b/executions")).refusal == (404, "JOB_NOT_FOUND")
     assert (await http.send("GET /api/jobs/a/executions?job_name=up")).refusal == (400, "INVALID_FIELD")
 
 
-async def test_a_name_gives_the_earlier_ids_while_they_have_work(api: Api, http: Http) -> None:
+async def test_a_name_lists_its_predecessors_while_they_have_work(api: Api, http: Http) -> None:
     assert (await http.ok("GET /api/jobs/a"))["earlier_ids"] == ["1"]
     assert (await http.ok("GET /api/jobs/3"))["earlier_ids"] == []
     run_all(api, 30)

@@ -84,7 +84,7 @@ async def test_the_served_document_is_valid_openapi(http: Http) -> None:
         pytest.param(["--phases=fuzzing", "--max-examples=25"], id="long", marks=pytest.mark.soak),
     ],
 )
-async def test_generated_requests_get_answers_that_fit_the_document(
+async def test_generated_requests_get_responses_that_fit_the_document(
     http: Http, tmp_path: Path, effort: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This node has no Raft and delivers no alerts, so it never connects to a generated address."""

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.api.cluster import backup
 from raftsched.model.errors import DiskFull
-from tests.unit.api.http.support import NIGHTLY, Http, read_answer
+from tests.unit.api.http.support import NIGHTLY, Http, read_response
 
 
 @pytest.mark.parametrize("name", ["db:backup", "db:pause", "1:delete"])
@@ -27,10 +27,12 @@ async def test_links_begin_with_the_forwarded_prefix(http: Http, stated: str, pr
     assert page.headers["Link"].startswith(f"<{prefix}/api/jobs?limit=1&cursor=")
 
 
-async def test_a_backup_that_breaks_off_is_shorter_than_it_says(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_aborted_backup_is_shorter_than_its_content_length(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+) -> None:
     request, whole = b"GET /api/backup HTTP/1.0\r\nHost: localhost\r\n\r\n", backup.backup_chunks
     async with http.raw(request) as (reader, _):
-        assert (await read_answer(reader)).status == 200
+        assert (await read_response(reader)).status == 200
         assert await reader.read() == b""
 
     def failing(*arguments):
@@ -40,4 +42,4 @@ async def test_a_backup_that_breaks_off_is_shorter_than_it_says(http: Http, monk
     monkeypatch.setattr(backup, "backup_chunks", failing)
     async with http.raw(request) as (reader, _):
         with pytest.raises(EOFError):
-            await read_answer(reader)
+            await read_response(reader)

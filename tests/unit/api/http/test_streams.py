@@ -27,7 +27,7 @@ async def next_event(response: aiohttp.ClientResponse) -> dict[str, Any]:
     return event | {"data": json.loads(event["data"])}
 
 
-async def next_news(response: aiohttp.ClientResponse) -> dict[str, Any]:
+async def next_batch(response: aiohttp.ClientResponse) -> dict[str, Any]:
     """Passes over heartbeats."""
     async with asyncio.timeout(DEADLINE_S):
         while (event := await next_event(response))["data"].get("events") == []:
@@ -77,14 +77,14 @@ async def test_events_are_filtered_and_resume_after_the_last_id(http: Http) -> N
         assert response.content_type == "text/event-stream"
         job = await http.ok("POST /api/jobs", NIGHTLY)
         http.core.machine.commit()
-        first = await next_news(response)
+        first = await next_batch(response)
     (event,) = first["data"]["events"]
     assert (first["id"], event["type"]) == (str(job["index"]), "JOB_CREATED")
     assert event["ids"] == [{"job_id": "1", "execution_id": None, "count": 1}]
     await http.ok("POST /api/jobs/1:pause")
     await http.ok("DELETE /api/jobs/1")
     async with http.session.get(url, headers={"Last-Event-ID": first["id"]}) as response:
-        assert [event["type"] for event in (await next_news(response))["data"]["events"]] == ["JOB_CANCELLED"]
+        assert [event["type"] for event in (await next_batch(response))["data"]["events"]] == ["JOB_CANCELLED"]
 
 
 async def test_events_fail_with_a_status_before_the_start_and_with_an_event_after_it(http: Http) -> None:
@@ -92,7 +92,7 @@ async def test_events_fail_with_a_status_before_the_start_and_with_an_event_afte
     assert (await http.send("GET /api/events", last_event_id="x")).json["errors"][0]["header"] == "Last-Event-ID"
     async with http.session.get(f"{http.url}/api/events") as response:
         http.core.health = cluster_pb2.NODE_HEALTH_DRAINING
-        last = await next_news(response)
+        last = await next_batch(response)
         assert (last["event"], last["data"]["reason"], await response.read()) == ("problem", "NODE_DRAINING", b"")
 
 
@@ -105,13 +105,13 @@ async def test_ten_streams_of_events_share_one_conversion(http: Http, monkeypatc
         assert (await http.send("GET /api/events")).refusal == (429, "OVERLOADED")
         await http.ok("POST /api/jobs", NIGHTLY)
         http.core.machine.commit()
-        assert len({str(await next_news(reader)) for reader in readers}) == 1
+        assert len({str(await next_batch(reader)) for reader in readers}) == 1
     assert len([batch for batch in batches if batch.events]) == 1
     await until_status(http, "/api/events", 200)
 
 
 @pytest.mark.parametrize("step", [0, 3])
-def test_many_id_ranges_look_like_few(step: int) -> None:
+def test_the_fast_path_for_id_ranges_gives_the_same_json(step: int) -> None:
     ids = [event_pb2.IdRange(job_id=5 * n, execution_id=step * n, count=2) for n in range(1, 100)]
     sent = streams.server_sent_event(event_pb2.WatchEventsResponse(events=[event_pb2.Event(ids=ids)]))
     assert json.loads(sent.partition(b"data: ")[2])["events"][0]["ids"] == [*map(document_of, ids)]
