@@ -7,7 +7,7 @@ import pytest
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import rows
 from tests.reference import trial
-from tests.reference.intentions import INTENTIONS
+from tests.reference.operations import INTENTIONS
 
 SEEDS = (*range(1, 7), 17, 18)
 # The first seed that shows the planted bug. The search goes on from here if the draws change.

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.reference import comparison, node, rules
-from tests.reference.intentions import INTENTIONS, Intention
+from tests.reference.operations import INTENTIONS, Intention
 from tests.reference.world import NAMESPACES, Broken, Step, World
 
 STEPS = 64

@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Iterable
 
-from tests.sim.verdicts import Verdict, verdicts
+from tests.sim.runner import Verdict, verdicts
 
 
 def main() -> int:

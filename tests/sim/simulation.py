@@ -17,20 +17,20 @@ from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
 from tests.sim.actors import deployments
+from tests.sim.actors.access_admin import Keeper
 from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
-from tests.sim.actors.keeper import Keeper
+from tests.sim.actors.namespace_admin import Teams, slow_moves
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.actors.specs import CHANGES_MS
-from tests.sim.actors.teams import Teams, slow_moves
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
+from tests.sim.checks.final_checks import StateView, is_drained, settle
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.searches import check_searches
-from tests.sim.checks.settlement import StateView, is_drained, settle
 from tests.sim.checks.witness import Witness
 from tests.sim.faults.backlogs import small_backlogs, small_sweeps
 from tests.sim.faults.corrections import AHEAD_MS, Corrections

@@ -6,7 +6,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from tests.sim.checks.keybook import Done, KeyBook
+from tests.sim.checks.dedup_watch import Done, KeyBook
 from tests.sim.world.disk import MAP_BYTES, undo_newest_commit
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Connection, Network

@@ -8,7 +8,7 @@ from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.state.scheduler import lanes
 from raftsched.v1 import worker_pb2
 from tests.sim.actors import handlers, worker
-from tests.sim.actors.holdings import Result, report_message
+from tests.sim.actors.worker_state import Result, report_message
 from tests.sim.world.timeline import MILLISECOND_US
 
 MOST_BLOCKS = 10

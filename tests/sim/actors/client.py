@@ -28,7 +28,7 @@ from tests.sim.actors.change_calls import ChangeCalls, check_came_late, draw_pol
 from tests.sim.actors.create_requests import creation, draw_namespace, draw_settings
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.specs import Spec
-from tests.sim.checks.graphs import RULES
+from tests.sim.checks.dependencies import RULES
 from tests.sim.checks.ledger import JobRecord, Ledger
 from tests.sim.checks.searches import page_through
 from tests.sim.faults.backlogs import BURST, BURST_EVERY_S, MOST_BURSTS, OTHERS, TENANT

@@ -12,8 +12,8 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
 from tests.sim.actors.client import REPEATS_WITHIN_MS, NoAnswer, SimClient
+from tests.sim.checks.final_checks import StateView
 from tests.sim.checks.ledger import Ledger
-from tests.sim.checks.settlement import StateView
 from tests.sim.world.timeline import Violation
 from tests.unit.state.support.applications import EVERY_MS, drawn_application, job
 

@@ -2,7 +2,7 @@
 
 import random
 
-from tests.sim.actors.holdings import Held, Result
+from tests.sim.actors.worker_state import Held, Result
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
 HANDLERS = (

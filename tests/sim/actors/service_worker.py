@@ -4,8 +4,8 @@ from raftsched.model import levels
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.v1 import worker_pb2
 from tests.sim.actors.handlers import FAILING, HANDLERS
-from tests.sim.actors.holdings import Held, Result, Stream
 from tests.sim.actors.worker import SimWorker
+from tests.sim.actors.worker_state import Held, Result, Stream
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
 # The first executions of failing handlers kill each worker that runs them.

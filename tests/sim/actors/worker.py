@@ -11,9 +11,9 @@ from functools import partial
 
 from raftsched.v1 import worker_pb2
 from tests.checker import Completion
-from tests.sim.actors.claims import Asking, result_of
+from tests.sim.actors.handler_calls import Asking, result_of
 from tests.sim.actors.handlers import ONCE, duration_us, outcome
-from tests.sim.actors.holdings import Held, Result, Stream, held_of, report_message
+from tests.sim.actors.worker_state import Held, Result, Stream, held_of, report_message
 from tests.sim.checks.ledger import Ledger
 from tests.sim.world.network import Network
 from tests.sim.world.node import SimNode
@@ -51,7 +51,7 @@ class SimWorker:
         self.number = number
         self.wall_offset_ms = 0
         self.misbehaves = self.is_up = self.is_stalled = False
-        # See teams.py.
+        # See namespace_admin.py.
         self.token = ""
         self.life = 0
         self._nodes = nodes

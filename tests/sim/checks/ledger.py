@@ -6,8 +6,8 @@ from raftsched.v1 import job_pb2
 from tests.checker import Completion, Run
 from tests.sim.actors.specs import Spec
 from tests.sim.checks.archive import Archive
+from tests.sim.checks.dedup_watch import KeyBook
 from tests.sim.checks.history import History
-from tests.sim.checks.keybook import KeyBook
 
 
 @dataclass(slots=True)

@@ -19,16 +19,16 @@ from raftsched.store.executions import groups
 from raftsched.store.executions.groups import Group
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
-from tests.sim.checks import keybook
+from tests.sim.checks import dedup_watch
 from tests.sim.checks.archive import Archive
 from tests.sim.checks.audit_watch import AuditWatch
 from tests.sim.checks.bulk_watch import BulkWatch
-from tests.sim.checks.crew_watch import CrewWatch
 from tests.sim.checks.due_times import DueTimes
 from tests.sim.checks.feed_watch import FeedWatch
 from tests.sim.checks.history import History
 from tests.sim.checks.limit_watch import LimitWatch
 from tests.sim.checks.message_watch import check_refusal
+from tests.sim.checks.worker_group_watch import CrewWatch
 from tests.sim.world.disk import Disk
 from tests.sim.world.timeline import Timeline, Violation
 
@@ -407,7 +407,7 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
 
     def watched_put(to: object, key: bytes, value: bytes) -> None:
         if to is writer.tables.dedup and value and is_first():
-            keybook.check_row(machine._context, key, value)
+            dedup_watch.check_row(machine._context, key, value)
         elif to is writer.tables.calendars and is_first():
             witness.history.calendars.put(key, value)
         put(to, key, value)  # type: ignore[arg-type]
@@ -415,7 +415,7 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
     def watched_put_many(to: Any, row_keys: Sequence[bytes], values: Sequence[bytes], **options: Any) -> None:
         if to is writer.tables.dedup and is_first():
             for key, value in zip(row_keys, values, strict=True):
-                keybook.check_row(machine._context, key, value)
+                dedup_watch.check_row(machine._context, key, value)
         put_many(to, row_keys, values, **options)
 
     writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]

@@ -17,8 +17,8 @@ from raftsched.state.rules.occurrences.calendars import cron_schedule
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_CATCH_UP
+from tests.sim.checks.final_checks import StateView
 from tests.sim.checks.ledger import Ledger
-from tests.sim.checks.settlement import StateView
 from tests.sim.checks.witness import Witness
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation

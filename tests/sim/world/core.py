@@ -51,7 +51,7 @@ class SimEngine(Engine):
         return self._log
 
 
-# The last one is used: planted.py puts faulty ones there.
+# The last one is used: general_mutants.py puts faulty ones there.
 LOG_TYPES: list[type[RaftLog]] = [RaftLog]
 
 

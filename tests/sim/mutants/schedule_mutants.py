@@ -1,4 +1,4 @@
-"""Known faults of dependencies, calendars and retention, put back on purpose as those of `planted.py` are."""
+"""Known faults of dependencies, calendars and retention, put back on purpose as those of `general_mutants.py` are."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -20,7 +20,7 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Work
-from tests.sim.bugs.planted import Bug
+from tests.sim.mutants.general_mutants import Bug
 
 _tell = instances.notify
 _look = FireAhead.look

@@ -12,7 +12,7 @@ from raftsched.raft.elections import Elections
 from raftsched.raft.membership_changes import MembershipChanges
 from raftsched.raft.snapshot_receiver import Incoming
 from raftsched.raft.snapshots import Snapshots
-from tests.sim.bugs.planted import Bug
+from tests.sim.mutants.general_mutants import Bug
 
 # These faults need Raft's traffic, and little other work.
 _LIGHT = {"workers": 1, "client_pause_s": (1.0, 6.0)}

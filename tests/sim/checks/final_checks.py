@@ -12,7 +12,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.checker import Report, Run, check
 from tests.sim.actors.specs import MINUTE_MS, decoded
-from tests.sim.checks import graphs
+from tests.sim.checks import dependencies
 from tests.sim.checks.accounting import OVER, Account
 from tests.sim.checks.due_times import TRIGGERED_AHEAD_MS, early_ms, late_ms
 from tests.sim.checks.history import History
@@ -190,7 +190,7 @@ def settle(ledger: Ledger, machine: Machine, store: Store, *, until_ms: int) -> 
     for account in accounts:
         if account.record.upstreams:
             # They come after their upstreams.
-            graphs.expect(account, by_key, all_told=machine._context.graph.is_empty)
+            dependencies.expect(account, by_key, all_told=machine._context.graph.is_empty)
         account.finish()
         account.rerun |= {account.executions[number].scheduled_for_ms for number in account.superseded}
     superseded = set().union(*(account.superseded for account in accounts))

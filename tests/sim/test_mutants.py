@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from raftsched.raft import guards
-from tests.sim.bugs.planted import BUGS, Bug
-from tests.sim.bugs.raft_bugs import GUARD_BUGS, RAFT_BUGS
-from tests.sim.bugs.schedule_bugs import SCHEDULE_BUGS
+from tests.sim.mutants.general_mutants import BUGS, Bug
+from tests.sim.mutants.raft_mutants import GUARD_BUGS, RAFT_BUGS
+from tests.sim.mutants.schedule_mutants import SCHEDULE_BUGS
 from tests.sim.simulation import simulate
 from tests.sim.world.timeline import Violation
 

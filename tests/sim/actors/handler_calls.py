@@ -7,8 +7,8 @@ from google.protobuf.message import Message
 
 from raftsched.model.errors import ExecutionNotFound, KeyNotOwned, LeaseOver, NoResult, RaftschedError
 from raftsched.v1 import dedup_pb2, execution_pb2, job_pb2
-from tests.sim.actors.holdings import Held
-from tests.sim.checks.keybook import Done
+from tests.sim.actors.worker_state import Held
+from tests.sim.checks.dedup_watch import Done
 from tests.sim.checks.ledger import Ledger
 from tests.sim.world.calls import Answer
 from tests.sim.world.network import Network
