@@ -15,7 +15,7 @@ _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue 
 _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
     "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
-    "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired or job.is_queue_held,
+    "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired or job.is_queue_paused,
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
@@ -42,8 +42,8 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
         job for job in world.model.present() if job.id in touched or any(one.id in touched for one in job.upstreams)
     ]
     for job in step.rng.sample(jobs, min(len(jobs), _MOST_QUESTIONS)):
-        answer = world.client.explain(job.id)
-        for one in (answer, *answer.also):
+        response = world.client.explain(job.id)
+        for one in (response, *response.also):
             if not _is_true(world, job, one):
                 yield f"`why {job.id}` says {one.reason} of a job that is {job.state}: {one.summary}"
             question = one.command, one.reason, job.state
@@ -54,16 +54,16 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
                     yield f"`why {job.id}` advises `{one.command}`, which exits with {code}: {output.strip()}"
 
 
-def _is_true(world: World, job: Job, answer: Explanation) -> bool:
-    if answer.execution_id:
-        (execution,) = [one for one in job.executions if one.id == answer.execution_id]
-        return answer.reason in _OF_EXECUTION and _OF_EXECUTION[answer.reason](execution)
-    return answer.reason in _OF_JOB and _OF_JOB[answer.reason](world, job)
+def _is_true(world: World, job: Job, response: Explanation) -> bool:
+    if response.execution_id:
+        (execution,) = [one for one in job.executions if one.id == response.execution_id]
+        return response.reason in _OF_EXECUTION and _OF_EXECUTION[response.reason](execution)
+    return response.reason in _OF_JOB and _OF_JOB[response.reason](world, job)
 
 
 def _may_lack_upstream(job: Job) -> bool:
     """An occurrence that is still open may wait for an upstream without that tick, such as after a trigger."""
-    return job.is_dry or job.was_unmet or job.is_retired or job.is_cancelled or bool(job.recurs and job.unstarted)
+    return job.is_exhausted or job.was_unmet or job.is_retired or job.is_cancelled or bool(job.recurs and job.unstarted)
 
 
 def _follow(world: World, line: str) -> tuple[int, str]:

@@ -2,7 +2,7 @@
 
 from tests.reference.jobs import ENDS, Job, ms
 from tests.reference.node import READY_ENOUGH
-from tests.reference.world import Broken, Seen, Step, World
+from tests.reference.world import RuleBroken, Seen, Step, World
 
 _STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "LEASED": "RUNNING"}
 
@@ -28,7 +28,7 @@ def follow_time(world: World) -> None:
     is_full = sum(one.state == "PENDING" for one in seen.executions.values()) >= READY_ENOUGH
     may_wait = is_full and "backlogs" in world.features
 
-    def is_held(job: Job) -> bool:
+    def stays_unfired(job: Job) -> bool:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
 
@@ -36,16 +36,16 @@ def follow_time(world: World) -> None:
     for job in model.present():
         # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
         if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
-            job.dried_up |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
-    model.settle()
+            job.exhausted_upstreams |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
+    model.propagate_all()
     model.expire()
-    model.settle()
-    while due := [job for job in model.due() if not is_held(job)]:
+    model.propagate_all()
+    while due := [job for job in model.due() if not stays_unfired(job)]:
         model.fire(min(due, key=lambda job: job.next_ms))
-    model.settle()
+    model.propagate_all()
     for job in model.present():
         job.order, job.overflow = [], set()
-    model.settle()
+    model.propagate_all()
 
 
 def compare(world: World, step: Step) -> None:
@@ -54,10 +54,10 @@ def compare(world: World, step: Step) -> None:
     if step.removes_history:
         _follow_retention(world)
     for number in seen.jobs.keys() - {job.id for job in model.present()}:
-        raise Broken(step.rule, f"job {number} must not exist")
+        raise RuleBroken(step.rule, f"job {number} must not exist")
     for job in model.present():
         if difference := _of_executions(world, job) or _of_job(world, job):
-            raise Broken(_rule_of(step, job, difference), f"{job} {difference}")
+            raise RuleBroken(_rule_of(step, job, difference), f"{job} {difference}")
 
 
 def _of_job(world: World, job: Job) -> str | None:
@@ -65,9 +65,9 @@ def _of_job(world: World, job: Job) -> str | None:
     if real is None:
         return "is gone"
     # The manual leaves open how a retired job reads while it finishes its work.
-    is_draining = job.is_retired and not job.is_cancelled and real.state != "CANCELLED"
+    is_retiring = job.is_retired and not job.is_cancelled and real.state != "CANCELLED"
     pairs = {
-        "state": (real.state, real.state if is_draining else job.state),
+        "state": (real.state, real.state if is_retiring else job.state),
         "namespace": (real.namespace, spec.namespace),
         "upstreams": (sorted(real.depends_on), sorted(one.id for one in job.upstreams)),
         "settings": (
@@ -108,12 +108,12 @@ def _follow_queue(job: Job, time_ms: int) -> None:
 
 
 def _follow_retention(world: World) -> None:
-    followers = world.model.present()
-    for job in followers:
+    present = world.model.present()
+    for job in present:
         for one in job.executions:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
-        if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in followers):
+        if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in present):
             # A later follower cannot tell these ticks from those that ran before its time.
             job.skipped.clear()
         is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)

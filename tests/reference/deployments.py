@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
 from tests.reference.jobs import ONCE, Job
-from tests.reference.model import Model, News
+from tests.reference.model import Model, Notification
 
 Resource = JobSpec | WorkflowSpec
 Named = TypeVar("Named", Resource, Node)
@@ -44,32 +44,32 @@ class Deployments(Model):
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
         # The ids that have held a name, oldest first; 0 after a delete. A workflow has the id of its first step.
-        self.holders: dict[Key, list[int]] = {}
+        self.ids_by_name: dict[Key, list[int]] = {}
         self.workflows: dict[int, Sequence[Node]] = {}
         # The names that the application owns.
         self.owned: set[Key] = set()
         # The ends that the heirs of the present deployment have had at once.
-        self._early: list[News] = []
+        self._early: list[Notification] = []
 
     def named(self, key: Key) -> list[Job]:
         """The job or the steps that a name means now. Retention may have removed them."""
-        return self.members(self.holders[key][-1]) if key in self.holders else []
+        return self.members(self.ids_by_name[key][-1]) if key in self.ids_by_name else []
 
     def members(self, number: int) -> list[Job]:
         return self.steps(number) or [self.jobs[number]] if number else []
 
     def predecessors(self, key: Key) -> list[Job]:
         """The earlier holders of a name that still finish their work. Commands by name reach them too."""
-        earlier = [self.members(number) for number in self.holders.get(key, [])[:-1]]
-        return [job for jobs in earlier for job in jobs if not job.is_drained]
+        earlier = [self.members(number) for number in self.ids_by_name.get(key, [])[:-1]]
+        return [job for jobs in earlier for job in jobs if not job.has_finished_retiring]
 
     def replaced_by(self, workflow: int) -> list[Job]:
         """The steps of the earlier workflows of this workflow's name. Its pauses and resumes reach them too."""
-        before = {key: ids[: ids.index(workflow)] for key, ids in self.holders.items() if workflow in ids}
+        before = {key: ids[: ids.index(workflow)] for key, ids in self.ids_by_name.items() if workflow in ids}
         return [job for key, ids in before.items() for job in self.predecessors(key) if job.workflow in ids]
 
     def name(self, key: Key, number: int) -> None:
-        self.holders[key] = [*filter(None, self.holders.get(key, ())), number]
+        self.ids_by_name[key] = [*filter(None, self.ids_by_name.get(key, ())), number]
 
     def delete(self, job: Job) -> bool:
         if not super().delete(job):
@@ -79,9 +79,9 @@ class Deployments(Model):
         return True
 
     def _forget(self, number: int) -> None:
-        for key, holders in self.holders.items():
-            if holders[-1:] == [number]:
-                holders[-1] = 0
+        for key, ids_by_name in self.ids_by_name.items():
+            if ids_by_name[-1:] == [number]:
+                ids_by_name[-1] = 0
                 self.owned.discard(key)
 
     # --- calls about workflows ---
@@ -101,7 +101,7 @@ class Deployments(Model):
                 return False
             for job in steps:
                 if verb == "pause":
-                    self.hold_queue(job)
+                    self.pause_queue(job)
                 getattr(self, verb)(job)
             return True
         for job in steps:
@@ -119,7 +119,7 @@ class Deployments(Model):
 
     # --- deployments ---
 
-    def leaving(self, namespace: str, resources: Sequence[Resource]) -> list[Key]:
+    def pruned_names(self, namespace: str, resources: Sequence[Resource]) -> list[Key]:
         """The names that a prune removes."""
         kept = {one.name for one in resources}
         return sorted(key for key in self.owned if key[0] == namespace and key[1] not in kept)
@@ -129,26 +129,26 @@ class Deployments(Model):
 
         Returns None if the manual leaves it open: each job with a lost upstream has run, or follows it already.
         """
-        leaving, listed = self.leaving(namespace, resources) if prune else [], {one.name for one in resources}
+        pruned_names, listed = self.pruned_names(namespace, resources) if prune else [], {one.name for one in resources}
         outside = [(one, name) for one in resources for name in getattr(one, "depends_on", ()) if name not in listed]
-        if any((namespace, name) in leaving for _, name in outside):
+        if any((namespace, name) in pruned_names for _, name in outside):
             return False
         lost = [(one, name) for one, name in outside if not any(map(_is_remembered, self.named((namespace, name))))]
         for key, name in [((namespace, one.name), name) for one, name in lost]:
-            if name not in self._followed(key) and not any(job.has_fired for job in self.named(key)):
+            if name not in self._upstreams_by_name(key) and not any(job.has_fired for job in self.named(key)):
                 return False
         return None if lost else True
 
-    def _followed(self, key: Key) -> dict[str | None, Job]:
+    def _upstreams_by_name(self, key: Key) -> dict[str | None, Job]:
         """The upstreams of a name's holder, by their names."""
         return {upstream.spec.name: upstream for job in self.named(key) for upstream in job.upstreams}
 
-    def deploy(self, namespace: str, resources: Sequence[Resource], told: Mapping[str, Ensured]) -> dict[str, str]:
-        """Returns the outcome for each name. The cluster's answer, `told`, supplies the ids of new jobs."""
+    def deploy(self, namespace: str, resources: Sequence[Resource], reported: Mapping[str, Ensured]) -> dict[str, str]:
+        """Returns the outcome for each name. The cluster's answer, `reported`, supplies the ids of new jobs."""
         outcomes, self._early, self._too_early = {}, [], []
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
-            outcomes[one.name] = ensure((namespace, one.name), one, told[one.name])
+            outcomes[one.name] = ensure((namespace, one.name), one, reported[one.name])
             for job in self.named((namespace, one.name)):
                 job.is_pruned = False
         return outcomes
@@ -166,7 +166,7 @@ class Deployments(Model):
             self._drop_unbegun(jobs)
             self._retire(jobs)
             # The cancel comes before followers hear of a dropped run. A dropped tick may yet end a run that has begun.
-            self._cancel_drained([job for job in jobs if not (job.workflow and job.recurs)])
+            self._cancel_finished_retirees([job for job in jobs if not (job.workflow and job.recurs)])
 
     def _drop_unbegun(self, jobs: list[Job]) -> None:
         """Drops the occurrences of a single job, or the runs of a workflow, that no worker has begun."""
@@ -188,31 +188,33 @@ class Deployments(Model):
                 if is_alone or (one.time_ms if job.recurs else ONCE) not in begun:
                     self.cancel_execution(one)
 
-    def _ensure_job(self, key: Key, spec: JobSpec, told: Ensured) -> str:
+    def _ensure_job(self, key: Key, spec: JobSpec, reported: Ensured) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
         named = {name: job for name in spec.depends_on for job in self.named((key[0], name)) if _is_remembered(job)}
-        known = self._followed(key) | named
+        known = self._upstreams_by_name(key) | named
         upstreams = [known[name] for name in spec.depends_on if name in known]
         outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
         if outcome is None:
             if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):
                 return self._update(old, [spec])
             outcome = "REPLACED"
-        if outcome != "ALREADY_RAN" and told.id not in self.jobs:
-            new = self.create(told.id, spec, upstreams)
+        if outcome != "ALREADY_RAN" and reported.id not in self.jobs:
+            new = self.create(reported.id, spec, upstreams)
             unknown = {one for one in upstreams if one.recurs} - {one for job in old for one in job.upstreams}
-            self._too_early += [(new, news) for news in self._news if news.job in unknown]
-            self._succeed(key, old, [new], outcome)
+            self._too_early += [
+                (new, notification) for notification in self._notifications if notification.job in unknown
+            ]
+            self._pass_name(key, old, [new], outcome)
         return outcome
 
-    def _ensure_workflow(self, key: Key, spec: WorkflowSpec, told: Ensured) -> str:
+    def _ensure_workflow(self, key: Key, spec: WorkflowSpec, reported: Ensured) -> str:
         if spec.adopt_id and not self.named(key):
             self.name(key, spec.adopt_id)
         old = self.named(key)
         outcome = self._outcome_of_ended(old, recurs=any(node.job.every for node in spec.nodes))
         if any(job.is_deleted for job in old) and any(job.has_fired for job in old):
             # The manual leaves open whether a one-off workflow forgets its run with a deleted step.
-            outcome = told.outcome
+            outcome = reported.outcome
         if outcome is None:
             is_whole = not any(job.is_cancelled or job.is_deleted for job in old)
             if is_whole and _shape(self.workflows[old[0].id]) == _shape(spec.nodes):
@@ -220,8 +222,8 @@ class Deployments(Model):
                 outcome = self._update(old, [specs[job.step] for job in old])
                 return "UPDATED" if spec.adopt_id else outcome
             outcome = "REPLACED"
-        if outcome != "ALREADY_RAN" and told.id not in self.jobs:
-            self._succeed(key, old, self.create_workflow(told.id, key[0], spec.nodes), outcome)
+        if outcome != "ALREADY_RAN" and reported.id not in self.jobs:
+            self._pass_name(key, old, self.create_workflow(reported.id, key[0], spec.nodes), outcome)
         return outcome
 
     def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
@@ -240,7 +242,7 @@ class Deployments(Model):
             self.update(job, spec)
         return "UPDATED" if changed else "UNCHANGED"
 
-    def _succeed(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
+    def _pass_name(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
         """Gives the name to new jobs. A replacement takes over the pauses, and the work that has not begun."""
         self.name(key, new[0].id)
         if outcome == "CREATED":
@@ -248,7 +250,7 @@ class Deployments(Model):
             self.owned.discard(key)
         for job in old if outcome == "REPLACED" else ():
             # A pruned one-off may have been replayed since.
-            job.is_drained = False
+            job.has_finished_retiring = False
         live = {job.step: job for job in old if not job.is_retired and job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
         roots = [job for job in live.values() if not job.upstreams]
         is_paused = bool(live) and all(job.is_paused for job in roots or live.values())
@@ -259,15 +261,15 @@ class Deployments(Model):
                 job.next_ms = max(before.next_ms, self.now_ms)
             is_kept = any(one.step == job.step and not (one.is_cancelled or one.is_gone) for one in old)
             is_new_in_pause = is_paused and not (job.upstreams and is_kept)
-            was_held = any(one.step == job.step and one.is_queue_held for one in old)
-            if outcome == "REPLACED" and ((before and before.is_paused) or was_held or is_new_in_pause):
+            had_paused_queue = any(one.step == job.step and one.is_queue_paused for one in old)
+            if outcome == "REPLACED" and ((before and before.is_paused) or had_paused_queue or is_new_in_pause):
                 self.pause(job)
-            job.forerunners = [one for one in self.predecessors(key) if one.step == job.step]
-        namesakes = {job.step: job for job in old}
+            job.predecessors = [one for one in self.predecessors(key) if one.step == job.step]
+        old_by_step = {job.step: job for job in old}
         for job in live.values():
             if job.spec.every:
-                heirs = [one for one in new if one.spec.every and namesakes.get(one.step, roots[0]) is job]
-                self._hand_over_ticks(job, heirs)
+                successors = [one for one in new if one.spec.every and old_by_step.get(one.step, roots[0]) is job]
+                self._hand_over_ticks(job, successors)
         for job in old:
             if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
                 self._hand_over_occurrences(job, new[0])
@@ -275,30 +277,36 @@ class Deployments(Model):
             old[0].replaced_by = new[0]
         self._retire(old)
 
-    def _hand_over_ticks(self, job: Job, heirs: list[Job]) -> None:
+    def _hand_over_ticks(self, job: Job, successors: list[Job]) -> None:
         while job in self.due():
             self.fire(job)
         if job.is_paused:
-            queueing = [heir for heir in heirs if heir.is_paused and heir.spec.overlap == "QUEUE"]
-            passed = [(one, heir) for heir in queueing for one in job.queued]
-            passed = [(one, heir) for one, heir in passed if heir.step == job.step or not one.has_own_payload]
-            for one, heir in passed:
-                heir.queued.append(replace(one, job=heir, deadline_ms=self._deadline_ms(heir, one.time_ms)))
+            queueing = [
+                successor for successor in successors if successor.is_paused and successor.spec.overlap == "QUEUE"
+            ]
+            passed = [(one, successor) for successor in queueing for one in job.queued]
+            passed = [
+                (one, successor) for one, successor in passed if successor.step == job.step or not one.has_own_payload
+            ]
+            for one, successor in passed:
+                successor.queued.append(
+                    replace(one, job=successor, deadline_ms=self._deadline_ms(successor, one.time_ms))
+                )
             job.queued = [one for one in job.queued if all(one is not other for other, _ in passed)]
             self.drop_queued(job)
-            for heir in heirs:
-                heir.next_ms, heir.paused_ms = job.next_ms, job.paused_ms
-            if heirs:
+            for successor in successors:
+                successor.next_ms, successor.paused_ms = job.next_ms, job.paused_ms
+            if successors:
                 job.next_ms = None
 
-    def _hand_over_occurrences(self, job: Job, heir: Job) -> None:
+    def _hand_over_occurrences(self, job: Job, successor: Job) -> None:
         """The heir cannot hear of a new upstream's past ends, so a new upstream means that the occurrences are lost."""
-        known = {one: old for one in heir.upstreams for old in job.upstreams if one in (old, old.successor)}
-        sources = [one for one in heir.upstreams if one.recurs]
+        known = {one: old for one in successor.upstreams for old in job.upstreams if one in (old, old.successor)}
+        sources = [one for one in successor.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
             ends = dict(zip(job.upstreams, self.ends(job, time_ms), strict=True))
             for one, old in known.items():
-                has_not_run = ends[old] in (None, "skipped") and not job.heard_from.get((time_ms, old))
+                has_not_run = ends[old] in (None, "skipped") and not job.outcome_numbers.get((time_ms, old))
                 if has_not_run and one is not old:
                     ends[old] = None if self._will_end(one, time_ms) else "skipped"
             del job.heard[time_ms]
@@ -306,27 +314,35 @@ class Deployments(Model):
                 self.counts[job.spec.namespace, "skipped"] += 1
                 job.skipped.add(time_ms)
             elif passed := {one: ends[known[one]] for one in sources if ends.get(known[one])}:
-                heir.heard[time_ms] = passed
-                heir.heard_from |= {(time_ms, one): job.heard_from.get((time_ms, known[one]), 0) for one in passed}
-                heir.revived |= job.revived & {time_ms}
+                successor.heard[time_ms] = passed
+                successor.outcome_numbers |= {
+                    (time_ms, one): job.outcome_numbers.get((time_ms, known[one]), 0) for one in passed
+                }
+                successor.revived |= job.revived & {time_ms}
         job.queued = []
-        if job.recurs and heir.recurs:
+        if job.recurs and successor.recurs:
             # The heir decides at once. Of the followers that the list creates, only heirs hear of that.
-            self.judge(heir)
-            for news in self._early if known.keys() >= set(sources) else ():
-                if known.get(news.job, news.job) is not news.job:
-                    self._hear(heir, news)
-            self._early += [news for news in self._news if news.job is heir]
-            self._news = deque(news for news in self._news if news.job is not heir)
+            self.evaluate(successor)
+            for notification in self._early if known.keys() >= set(sources) else ():
+                if known.get(notification.job, notification.job) is not notification.job:
+                    self._receive(successor, notification)
+            self._early += [notification for notification in self._notifications if notification.job is successor]
+            self._notifications = deque(
+                notification for notification in self._notifications if notification.job is not successor
+            )
 
     def _will_end(self, job: Job, time_ms: int) -> bool:
         """Whether a tick is under way or owed in the job, above it, or in a job that one of these has replaced."""
         is_live = not (job.is_cancelled or job.is_retired or job.is_gone)
         times_ms = [one.time_ms for one in (*job.unfinished, *job.queued)] + (job.unstarted if is_live else [])
-        times_ms += [news.time_ms for news in (*self._news, *self._early) if news.job is job and news.may_begin]
+        times_ms += [
+            notification.time_ms
+            for notification in (*self._notifications, *self._early)
+            if notification.job is job and notification.may_begin
+        ]
         above = [one for one in self.present() if one.successor is job or (is_live and one in job.upstreams)]
-        is_owed = is_live and job.recurs and job.next_ms is not None and job.next_ms <= time_ms
-        return is_owed or time_ms in times_ms or any(self._will_end(one, time_ms) for one in above)
+        is_pending = is_live and job.recurs and job.next_ms is not None and job.next_ms <= time_ms
+        return is_pending or time_ms in times_ms or any(self._will_end(one, time_ms) for one in above)
 
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:

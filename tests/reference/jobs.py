@@ -36,7 +36,7 @@ class Execution:
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
     attempts: int = 0
-    is_told_to_stop: bool = False
+    is_cancel_requested: bool = False
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False
@@ -55,7 +55,7 @@ class Job:
     fired: int = 0
     is_paused: bool = False
     # It is COMPLETED, and a pause of it, its workflow or its successor has stopped its overlap queue.
-    is_queue_held: bool = False
+    is_queue_paused: bool = False
     # The start and the end of its last pause.
     paused_ms: int = 0
     resumed_ms: int = 0
@@ -63,16 +63,16 @@ class Job:
     # Replaced or pruned: it finishes its work, and is then cancelled.
     is_retired: bool = False
     is_pruned: bool = False
-    is_drained: bool = False
+    has_finished_retiring: bool = False
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
     # The recurring upstreams that will bring no further tick. The job is dry once that holds for all of them.
-    dried_up: set["Job"] = field(default_factory=set)
-    is_dry: bool = False
+    exhausted_upstreams: set["Job"] = field(default_factory=set)
+    is_exhausted: bool = False
     was_unmet: bool = False
     # The earlier holders of its name. Their executions count for its overlap policy.
-    forerunners: list["Job"] = field(default_factory=list)
+    predecessors: list["Job"] = field(default_factory=list)
     replaced_by: "Job | None" = None
     # Upstreams whose results retention had removed before this job was created.
     lost_results: list["Job"] = field(default_factory=list)
@@ -80,11 +80,11 @@ class Job:
     queued: list[Execution] = field(default_factory=list)
     skipped: set[int] = field(default_factory=set)
     # By occurrence: how each upstream has ended, and whether the rule has "started" the job or is "unmet".
-    heard: dict[int, dict["Job", str]] = field(default_factory=dict)
+    outcomes: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
     # By occurrence and upstream: the number of the execution whose end counts. Only a newer execution changes that end.
-    heard_from: dict[tuple[int, "Job"], int] = field(default_factory=dict)
+    outcome_numbers: dict[tuple[int, "Job"], int] = field(default_factory=dict)
     # The manual leaves open which of several ticks starts first if one step makes them ready. These are the times that
     # the cluster has started in this step and the model has not, in the cluster's order.
     order: list[int] = field(default_factory=list)
@@ -103,18 +103,23 @@ class Job:
     @property
     def successor(self) -> "Job | None":
         """The next holder of a single job's name that is still there. Its followers hear of this job's last runs."""
-        heir = None if self.is_gone else self.replaced_by
-        while heir and heir.is_gone:
-            heir = heir.replaced_by
-        return heir
+        successor = None if self.is_gone else self.replaced_by
+        while successor and successor.is_gone:
+            successor = successor.replaced_by
+        return successor
 
     @property
     def unfinished(self) -> list[Execution]:
         return [one for one in self.executions if one.state not in ENDS]
 
     @property
-    def in_the_way(self) -> list[Execution]:
-        return [one for job in (self, *self.forerunners) if job is self or not job.is_drained for one in job.unfinished]
+    def overlapping(self) -> list[Execution]:
+        return [
+            one
+            for job in (self, *self.predecessors)
+            if job is self or not job.has_finished_retiring
+            for one in job.unfinished
+        ]
 
     @property
     def is_running(self) -> bool:
@@ -128,24 +133,26 @@ class Job:
     @property
     def unstarted(self) -> list[int]:
         """The occurrences that an upstream's end has begun, and that have yet to start."""
-        waiting = [key for key in self.heard if key not in self.decided and self.recurs != (key == ONCE)]
+        waiting = [key for key in self.outcomes if key not in self.decided and self.recurs != (key == ONCE)]
         return sorted(waiting + [one.time_ms for one in self.queued if self.upstreams])
 
-    def is_through_with(self, time_ms: int) -> bool:
+    def has_finished_tick(self, time_ms: int) -> bool:
         """Whether all upstreams have ended for a tick, and nothing of this job is left to run or to replay."""
         states = [one.state for one in [*self.executions, *self.queued] if one.time_ms == time_ms]
-        ended = self.absent.get(time_ms, {}) | self.heard.get(ONCE, {}) | self.heard.get(time_ms, {})
-        is_heard = all(ended.get(one) for one in self.upstreams)
-        return self.decided.get(time_ms) == "started" and is_heard and {*states[-1:]} <= {"SUCCEEDED", "CANCELLED"}
+        ended = self.absent.get(time_ms, {}) | self.outcomes.get(ONCE, {}) | self.outcomes.get(time_ms, {})
+        have_all_ended = all(ended.get(one) for one in self.upstreams)
+        return (
+            self.decided.get(time_ms) == "started" and have_all_ended and {*states[-1:]} <= {"SUCCEEDED", "CANCELLED"}
+        )
 
     @property
-    def owes_run(self) -> bool:
+    def has_pending_run(self) -> bool:
         """Whether a replaced workflow waits for this step's resume."""
-        is_reached = self.unstarted if self.recurs else self.heard
+        is_reached = self.unstarted if self.recurs else self.outcomes
         return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and is_reached)
 
     @property
-    def is_held(self) -> bool:
+    def is_suppressed(self) -> bool:
         """Whether the ends of upstreams start nothing. The steps of a retired workflow finish its runs."""
         return self.is_paused or (self.is_retired and not self.workflow)
 
@@ -158,6 +165,6 @@ class Job:
         if self.is_paused:
             return "PAUSED"
         if self.upstreams:
-            is_unmet = self.is_dry if self.recurs else self.decided.get(ONCE) == "unmet"
+            is_unmet = self.is_exhausted if self.recurs else self.decided.get(ONCE) == "unmet"
             return "UPSTREAM_FAILED" if is_unmet else "BLOCKED"
         return "COMPLETED" if self.next_ms is None else "SCHEDULED"

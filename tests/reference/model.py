@@ -18,7 +18,7 @@ _FINISHED = "finished"
 _RESUMED = "resumed"
 
 
-class News(NamedTuple):
+class Notification(NamedTuple):
     """An end that followers have yet to hear."""
 
     job: Job
@@ -31,7 +31,7 @@ class News(NamedTuple):
     number: int = 0
 
 
-def verdict(rule: str, ends: list[str | None]) -> str | None:
+def evaluate_rule(rule: str, ends: list[str | None]) -> str | None:
     """Returns "started" or "unmet", or None while the rule waits. `ends` has an item for each upstream."""
     have_ended = None not in ends
     is_met, is_unmet = {
@@ -51,16 +51,16 @@ class Model:
         self.counts: Counter[tuple[str, str]] = Counter()
         # The steps of the workflow that a bulk action is ending. They decide nothing until it has passed them all.
         self.spared: list[Job] = []
-        self._news: deque[News] = deque()
+        self._notifications: deque[Notification] = deque()
         # The news that was there before a deployment created this follower.
-        self._too_early: list[tuple[Job, News]] = []
+        self._too_early: list[tuple[Job, Notification]] = []
         # All executions, in the order of their numbers.
         self.started: list[Execution] = []
 
     def present(self) -> list[Job]:
         return [job for job in self.jobs.values() if not job.is_gone]
 
-    def followers(self, upstream: Job) -> list[Job]:
+    def downstreams(self, upstream: Job) -> list[Job]:
         return [job for job in self.present() if upstream in job.upstreams]
 
     def steps(self, workflow: int) -> list[Job]:
@@ -89,45 +89,45 @@ class Model:
                 job.lost_results.append(upstream)
             is_unmet = upstream.decided.get(ONCE) == "unmet" and not upstream.is_cancelled
             if not upstream.recurs and (end := "failed" if is_unmet else ENDS.get(upstream.state)):
-                job.heard.setdefault(ONCE, {})[upstream] = end
-                job.heard_from[ONCE, upstream] = max((one.number for one in upstream.executions), default=0)
+                job.outcomes.setdefault(ONCE, {})[upstream] = end
+                job.outcome_numbers[ONCE, upstream] = max((one.number for one in upstream.executions), default=0)
         return job
 
     def pause(self, job: Job) -> bool:
-        if job.state == "PAUSED" or job.is_queue_held:
+        if job.state == "PAUSED" or job.is_queue_paused:
             return True
         if job.state == "COMPLETED" and job.queued:
-            self.hold_queue(job)
+            self.pause_queue(job)
         elif job.state in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED"):
             job.is_paused, job.paused_ms = True, self.now_ms
         else:
             return False
-        for earlier in () if job.is_retired else job.forerunners:
-            self.hold_queue(earlier)
+        for earlier in () if job.is_retired else job.predecessors:
+            self.pause_queue(earlier)
         return True
 
-    def hold_queue(self, job: Job) -> None:
-        job.is_queue_held = job.state == "COMPLETED" and bool(job.queued)
+    def pause_queue(self, job: Job) -> None:
+        job.is_queue_paused = job.state == "COMPLETED" and bool(job.queued)
 
-    def _release_queue(self, job: Job) -> None:
-        if job.is_queue_held:
-            job.is_queue_held = False
+    def _resume_queue(self, job: Job) -> None:
+        if job.is_queue_paused:
+            job.is_queue_paused = False
             self._start_queued(job)
 
     def resume(self, job: Job) -> bool:
-        if job.is_queue_held:
-            for held in (job,) if job.is_retired else (*job.forerunners, job):
-                self._release_queue(held)
+        if job.is_queue_paused:
+            for held in (job,) if job.is_retired else (*job.predecessors, job):
+                self._resume_queue(held)
             return True
         if job.is_retired and not job.has_fired and not (job.workflow and job.upstreams):
             return False
         if job.state == "PAUSED":
-            for earlier in () if job.is_retired else job.forerunners:
-                self._release_queue(earlier)
+            for earlier in () if job.is_retired else job.predecessors:
+                self._resume_queue(earlier)
             job.is_paused, job.resumed_ms = False, self.now_ms
             self._start_queued(job)
             if job.upstreams:
-                self._news.append(News(job, ONCE, _RESUMED, False))
+                self._notifications.append(Notification(job, ONCE, _RESUMED, False))
         return job.state not in (*ENDS, "COMPLETED")
 
     def cancel(self, job: Job) -> bool:
@@ -150,14 +150,14 @@ class Model:
         if job.is_cancelled:
             return
         # Followers hear of the dropped occurrences only through the cancel.
-        self.drop_queued(job, is_told=False)
+        self.drop_queued(job, notifies=False)
         for execution in job.unfinished:
             self._end(execution, "CANCELLED")
         if not job.has_fired:
             self.drop_due(job)
             job.is_cancelled = True
             if not job.recurs and not job.executions:
-                self._news.append(News(job, ONCE, "skipped", True))
+                self._notifications.append(Notification(job, ONCE, "skipped", True))
 
     def update(self, job: Job, spec: JobSpec) -> bool:
         if job.is_cancelled:
@@ -177,7 +177,7 @@ class Model:
 
     def cancel_execution(self, execution: Execution) -> bool:
         if execution.state == "RUNNING":
-            execution.is_told_to_stop = True
+            execution.is_cancel_requested = True
         elif execution.state == "WAITING":
             self._end(execution, "CANCELLED")
         return execution.state in ("RUNNING", "CANCELLED")
@@ -216,13 +216,15 @@ class Model:
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
-            elif one.is_told_to_stop:
+            elif one.is_cancel_requested:
                 self._end(one, "CANCELLED")
             elif outcome == "failure" and one.attempts < one.spec.retry.max_attempts:
                 one.state = "WAITING"
             else:
                 self._end(one, "DEAD_LETTER")
-        self._news += [News(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"]
+        self._notifications += [
+            Notification(one.job, one.time_ms, _FINISHED, False) for one in executions if outcome == "success"
+        ]
 
     def expire(self) -> None:
         """Skips the occurrences that have missed their start deadline, in the order of these deadlines."""
@@ -266,33 +268,35 @@ class Model:
             if 0 < spec.max_runs <= job.fired:
                 job.next_ms = None
 
-    def settle(self) -> None:
+    def propagate_all(self) -> None:
         """Tells followers of every end, and cancels the retired jobs that have nothing left to do."""
         while True:
-            while self._news:
+            while self._notifications:
                 for job in self.present():
                     self._start_queued(job)
-                self._tell(self._news.popleft())
+                self._propagate(self._notifications.popleft())
             for job in self.present():
                 self._start_queued(job)
                 sources = {one for one in job.upstreams if one.recurs}
-                job.dried_up |= {one for one in sources if one.is_cancelled or (one.is_dry and not one.is_held)}
-                job.is_dry |= bool(sources) and sources == job.dried_up and not job.is_held
-                self.judge(job)
-            if not self._news and not self._cancel_drained(self.jobs.values()):
+                job.exhausted_upstreams |= {
+                    one for one in sources if one.is_cancelled or (one.is_exhausted and not one.is_suppressed)
+                }
+                job.is_exhausted |= bool(sources) and sources == job.exhausted_upstreams and not job.is_suppressed
+                self.evaluate(job)
+            if not self._notifications and not self._cancel_finished_retirees(self.jobs.values()):
                 return
 
     # --- occurrences ---
 
-    def skip(self, job: Job, time_ms: int, *, is_told: bool = True) -> None:
+    def skip(self, job: Job, time_ms: int, *, notifies: bool = True) -> None:
         self.counts[job.spec.namespace, "skipped"] += 1
         job.skipped.add(time_ms)
-        if is_told and (job.upstreams or not job.recurs):
-            self._news.append(News(job, time_ms, "skipped", time_ms not in job.revived))
+        if notifies and (job.upstreams or not job.recurs):
+            self._notifications.append(Notification(job, time_ms, "skipped", time_ms not in job.revived))
 
-    def drop_queued(self, job: Job, *, is_told: bool = True) -> None:
+    def drop_queued(self, job: Job, *, notifies: bool = True) -> None:
         while job.queued:
-            self.skip(job, job.queued.pop(0).time_ms, is_told=is_told)
+            self.skip(job, job.queued.pop(0).time_ms, notifies=notifies)
 
     def drop_due(self, job: Job) -> None:
         """Records the due times as skipped, and ends the schedule."""
@@ -305,7 +309,7 @@ class Model:
         """Whether the overlap policy skips an occurrence that comes now."""
         if job.spec.overlap == "QUEUE":
             return len(job.queued) >= job.spec.overlap_limit
-        return job.spec.overlap == "SKIP" and bool(job.in_the_way)
+        return job.spec.overlap == "SKIP" and bool(job.overlapping)
 
     def _offer(self, execution: Execution) -> bool:
         """Applies the overlap policy. Returns whether the occurrence has started or waits."""
@@ -313,16 +317,16 @@ class Model:
         if self.would_overlap(job):
             self.skip(job, execution.time_ms)
             return False
-        is_behind_held = job.is_paused and any(earlier.queued for earlier in job.forerunners)
-        if job.spec.overlap == "QUEUE" and (job.in_the_way or job.queued or is_behind_held):
+        is_behind_paused = job.is_paused and any(earlier.queued for earlier in job.predecessors)
+        if job.spec.overlap == "QUEUE" and (job.overlapping or job.queued or is_behind_paused):
             execution.queued_ms = self.now_ms if job.upstreams else 0
             job.queued.append(execution)
             return True
         if job.spec.overlap == "REPLACE":
-            for earlier in job.forerunners:
+            for earlier in job.predecessors:
                 self.drop_queued(earlier)
-                earlier.is_queue_held = False
-            for older in job.in_the_way:
+                earlier.is_queue_paused = False
+            for older in job.overlapping:
                 self._end(older, "CANCELLED")
         self._start(execution)
         return True
@@ -337,8 +341,8 @@ class Model:
             execution.job.order.remove(execution.time_ms)
 
     def _start_queued(self, job: Job) -> None:
-        job.is_queue_held &= bool(job.queued)
-        while job.queued and not (job.in_the_way or job.is_paused or job.is_queue_held):
+        job.is_queue_paused &= bool(job.queued)
+        while job.queued and not (job.overlapping or job.is_paused or job.is_queue_paused):
             # A queued occurrence goes by the settings that its job has now.
             one = job.queued.pop(0)
             one.deadline_ms = self._deadline_ms(job, one.time_ms)
@@ -351,7 +355,7 @@ class Model:
         job, execution.state = execution.job, state
         self.counts[job.spec.namespace, counted_as or state.lower()] += 1
         may_begin = execution.may_begin and not (job.is_pruned and not job.upstreams and not execution.attempts)
-        self._news.append(News(job, execution.time_ms, ENDS[state], may_begin, execution.number))
+        self._notifications.append(Notification(job, execution.time_ms, ENDS[state], may_begin, execution.number))
         self._start_queued(job)
 
     def _deadline_ms(self, job: Job, time_ms: int) -> int | None:
@@ -359,78 +363,82 @@ class Model:
 
     # --- dependencies ---
 
-    def _tell(self, news: News) -> None:
-        if news.end == _RESUMED:
-            self.judge(news.job)
-        elif news.end != _FINISHED:
-            for job in self.followers(news.job):
-                if not any(job is late and news is past for late, past in self._too_early):
-                    self._hear(job, news)
-            if news.job.recurs and (heir := news.job.successor) and heir.recurs:
-                self._news.append(news._replace(job=heir))
+    def _propagate(self, notification: Notification) -> None:
+        if notification.end == _RESUMED:
+            self.evaluate(notification.job)
+        elif notification.end != _FINISHED:
+            for job in self.downstreams(notification.job):
+                if not any(job is late and notification is past for late, past in self._too_early):
+                    self._receive(job, notification)
+            if notification.job.recurs and (successor := notification.job.successor) and successor.recurs:
+                self._notifications.append(notification._replace(job=successor))
 
-    def _hear(self, job: Job, news: News) -> None:
-        upstream, time_ms, end, may_begin, number = news
+    def _receive(self, job: Job, notification: Notification) -> None:
+        upstream, time_ms, end, may_begin, number = notification
         key = time_ms if upstream.recurs else ONCE
-        if may_begin and key != ONCE and job.is_through_with(key) and not self._is_untold(job, key):
+        if may_begin and key != ONCE and job.has_finished_tick(key) and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.
-            del job.heard[key], job.decided[key], job.absent[key]
+            del job.outcomes[key], job.decided[key], job.absent[key]
             job.revived.discard(key)
-        before = job.heard.get(key, {}).get(upstream)
-        counted = job.heard_from.get((key, upstream), 0) if before else 0
+        before = job.outcomes.get(key, {}).get(upstream)
+        counted = job.outcome_numbers.get((key, upstream), 0) if before else 0
         if counted and (number <= counted or (before, end) == ("failed", "skipped")):
             return
-        if may_begin or key == ONCE or key in job.heard:
-            job.heard.setdefault(key, {})[upstream], job.heard_from[key, upstream] = end, number
-            self.judge(job)
+        if may_begin or key == ONCE or key in job.outcomes:
+            job.outcomes.setdefault(key, {})[upstream], job.outcome_numbers[key, upstream] = end, number
+            self.evaluate(job)
 
-    def _is_untold(self, job: Job, time_ms: int) -> bool:
-        return any(news[:2] == (job, time_ms) for news in self._news)
+    def _has_pending_notification(self, job: Job, time_ms: int) -> bool:
+        return any(notification[:2] == (job, time_ms) for notification in self._notifications)
 
     def ends(self, job: Job, key: int) -> list[str | None]:
         """How each upstream has ended for an occurrence; None while it may still run."""
-        heard = job.heard.get(ONCE, {}) | job.heard.get(key, {})
-        return [heard.get(one) or ("skipped" if self._stays_out(one, key, job) else None) for one in job.upstreams]
+        outcomes = job.outcomes.get(ONCE, {}) | job.outcomes.get(key, {})
+        return [
+            outcomes.get(one) or ("skipped" if self._will_not_run(one, key, job) else None) for one in job.upstreams
+        ]
 
-    def _stays_out(self, job: Job, time_ms: int, follower: Job) -> bool:
+    def _will_not_run(self, job: Job, time_ms: int, downstream: Job) -> bool:
         """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
-        is_under_way = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
-        if not job.recurs or is_under_way or self._is_untold(job, time_ms):
+        is_in_progress = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
+        if not job.recurs or is_in_progress or self._has_pending_notification(job, time_ms):
             return False
         if job.is_cancelled:
             # Followers hear of a cancel after the ends of the job's executions.
             has_skipped = time_ms in job.skipped and not (job.is_gone or job.upstreams)
-            return has_skipped or not any(news.job is job for news in self._news)
+            return has_skipped or not any(notification.job is job for notification in self._notifications)
         if not job.upstreams:
             return time_ms in job.skipped
         # A follower that came after this job's end for the tick has not heard of it. A finished occurrence is
         # forgotten, so that follower goes by the jobs above.
-        if time_ms in job.decided and (job in follower.dried_up or (job.is_dry and not job.is_held)):
+        if time_ms in job.decided and (
+            job in downstream.exhausted_upstreams or (job.is_exhausted and not job.is_suppressed)
+        ):
             return True
-        is_known = time_ms in job.heard and not job.is_through_with(time_ms)
-        return not is_known and all(self._stays_out(one, time_ms, job) for one in job.upstreams if one.recurs)
+        is_known = time_ms in job.outcomes and not job.has_finished_tick(time_ms)
+        return not is_known and all(self._will_not_run(one, time_ms, job) for one in job.upstreams if one.recurs)
 
-    def judge(self, job: Job) -> None:
-        for key in [*filter(job.heard.__contains__, job.order), *sorted(job.heard)]:
-            self._judge(job, key)
+    def evaluate(self, job: Job) -> None:
+        for key in [*filter(job.outcomes.__contains__, job.order), *sorted(job.outcomes)]:
+            self._evaluate_occurrence(job, key)
 
-    def _judge(self, job: Job, key: int) -> None:
+    def _evaluate_occurrence(self, job: Job, key: int) -> None:
         before, absent = job.decided.get(key), job.absent.setdefault(key, {})
         for one in job.upstreams:
-            if one not in absent and one not in job.heard[key] and self._stays_out(one, key, job):
-                absent[one] = one.is_cancelled or one in job.dried_up
+            if one not in absent and one not in job.outcomes[key] and self._will_not_run(one, key, job):
+                absent[one] = one.is_cancelled or one in job.exhausted_upstreams
         if job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return
-        now = verdict(job.spec.rule, self.ends(job, key))
+        now = evaluate_rule(job.spec.rule, self.ends(job, key))
         if now == before:
             return
         if before == "unmet":
             del job.decided[key]
             job.revived.add(key)
-            self._news.append(News(job, key, None, False))
-        starts_now = now == "started" and (job.spec.overlap == "REPLACE" or not (job.in_the_way or job.queued))
+            self._notifications.append(Notification(job, key, None, False))
+        starts_now = now == "started" and (job.spec.overlap == "REPLACE" or not (job.overlapping or job.queued))
         comes_later = now == "started" and key in job.overflow and not self.would_overlap(job)
-        if job.is_held or job in self.spared or comes_later or (starts_now and job.order and job.order[0] != key):
+        if job.is_suppressed or job in self.spared or comes_later or (starts_now and job.order and job.order[0] != key):
             return
         if now is not None:
             job.decided[key] = now
@@ -439,15 +447,17 @@ class Model:
         elif now == "unmet":
             job.was_unmet = True
             self.counts[job.spec.namespace, "skipped"] += job.recurs and key not in job.revived
-            self._news.append(News(job, key, "failed", key not in job.revived))
+            self._notifications.append(Notification(job, key, "failed", key not in job.revived))
 
-    def _cancel_drained(self, among: Iterable[Job]) -> bool:
+    def _cancel_finished_retirees(self, among: Iterable[Job]) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
-        for job in [job for job in among if job.is_retired and not (job.is_drained or job in self.spared)]:
+        for job in [job for job in among if job.is_retired and not (job.has_finished_retiring or job in self.spared)]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
-            if not any(step.unfinished or step.owes_run or (step.queued and not step.is_paused) for step in jobs):
+            if not any(
+                step.unfinished or step.has_pending_run or (step.queued and not step.is_paused) for step in jobs
+            ):
                 for step in jobs:
                     self.stop(step)
-                    step.is_drained = True
+                    step.has_finished_retiring = True
                 return True
         return False

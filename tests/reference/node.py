@@ -59,7 +59,7 @@ _MOST_ROUNDS = 5_000
 
 
 class Node(LocalCore):
-    """A call returns once the work list and the bulk actions are through. Due jobs fire only in `settle`."""
+    """A call returns once the work list and the bulk actions are through. Due jobs fire only in `run_until_idle`."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -86,13 +86,13 @@ class Node(LocalCore):
         return self._monotonic_s
 
     async def _tell(self) -> None:
-        self._pump(self._tick, self._step_bulk)
+        self._run_loops(self._tick, self._step_bulk)
         await super()._tell()
 
-    def settle(self) -> None:
+    def run_until_idle(self) -> None:
         """Runs every pump until none has anything to do."""
         self._apply_tick()
-        self._pump(self._tick, self._step_bulk, self._step_fire)
+        self._run_loops(self._tick, self._step_bulk, self._step_fire)
         self.machine.commit()
 
     def reclaim(self) -> None:
@@ -101,10 +101,10 @@ class Node(LocalCore):
         while not self.apply_as(Reclaimed, command).done:
             pass
 
-    def _pump(self, *pumps: Callable[[], bool]) -> None:
+    def _run_loops(self, *loops: Callable[[], bool]) -> None:
         for _ in range(_MOST_ROUNDS):
             self._monotonic_s += 1.0
-            if not any(pump() for pump in pumps):
+            if not any(step() for step in loops):
                 return
         raise AssertionError("the pumps never come to rest")
 

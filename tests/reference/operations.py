@@ -13,8 +13,8 @@ from tests.reference import comparison, rules
 from tests.reference.deployments import Resource
 from tests.reference.jobs import MINUTE_MS, Execution, Job, ms
 from tests.reference.node import READY_ENOUGH
-from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, words
-from tests.reference.world import Broken, Step, World, attempt, expect
+from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, describe
+from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
 APPLICATION = "shop"
 _EVENTS = {
@@ -31,10 +31,10 @@ def create_job(world: World, step: Step) -> None:
     specs, upstreams = Specs(step.rng, world.features), _jobs(world, step)
     upstreams = step.rng.sample(upstreams, min(len(upstreams), step.rng.randint(0, 2)))
     if upstreams:
-        spec = specs.follower([job.id for job in upstreams], recurs=any(job.recurs for job in upstreams))
+        spec = specs.downstream([job.id for job in upstreams], recurs=any(job.recurs for job in upstreams))
     else:
         spec = specs.root(recurs=specs.recurs())
-    step.text, step.is_audited = f"create {words(spec)}", True
+    step.text, step.is_audited = f"create {describe(spec)}", True
     number = world.clients[step.namespace].create_spec(spec).id
     step.targets = [world.model.create(number, replace(spec, namespace=step.namespace), upstreams)]
 
@@ -43,7 +43,7 @@ def create_backlog(world: World, step: Step) -> None:
     if len(world.model.due()) < READY_ENOUGH:
         spec = replace(Specs(step.rng, world.features).root(recurs=False), namespace=step.namespace)
         count = step.rng.randint(3 * READY_ENOUGH, 7 * READY_ENOUGH)
-        step.text, step.is_audited = f"create {count} times {words(spec)} for {spec.handler}", True
+        step.text, step.is_audited = f"create {count} times {describe(spec)} for {spec.handler}", True
         created = world.clients[step.namespace].create_many([spec] * count)
         step.targets = [world.model.create(number, spec, ()) for number in created]
 
@@ -51,7 +51,7 @@ def create_backlog(world: World, step: Step) -> None:
 def create_workflow(world: World, step: Step) -> None:
     specs = Specs(step.rng, world.features)
     nodes = specs.nodes(recurs=specs.recurs())
-    step.text, step.is_audited = f"create {words(WorkflowSpec('workflow', nodes))}", True
+    step.text, step.is_audited = f"create {describe(WorkflowSpec('workflow', nodes))}", True
     created = world.clients[step.namespace].create_workflow(nodes)
     step.targets = world.model.create_workflow(created.id, step.namespace, nodes)
 
@@ -72,7 +72,7 @@ def deploy(world: World, step: Step) -> None:
 def adopt(world: World, step: Step) -> None:
     """Gives a free name to a workflow of either namespace."""
     model = world.model
-    held = {number for holders in model.holders.values() for number in holders}
+    held = {number for ids_by_name in model.ids_by_name.values() for number in ids_by_name}
     nameless = [
         number
         for number in model.workflows
@@ -87,26 +87,28 @@ def adopt(world: World, step: Step) -> None:
             world.files[step.namespace][spec.name] = replace(spec, adopt_id=0)
             _deploy(world, step, step.rng.choice(("ensure", "apply")), [spec])
         else:
-            step.text = f"ensure {words(spec)}"
+            step.text = f"ensure {describe(spec)}"
             expect(attempt(world.clients[step.namespace].ensure_workflow, spec), False, 2)
 
 
 def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> None:
     model, client, namespace = world.model, world.clients[step.namespace], step.namespace
-    step.text = f"{way.replace('prune', 'apply --prune')} {' '.join(map(words, resources))}"
+    step.text = f"{way.replace('prune', 'apply --prune')} {' '.join(map(describe, resources))}"
     step.rule, prune = 3, way == "prune"
     if way == "ensure":
-        answer = attempt(client.ensure_job if isinstance(resources[0], JobSpec) else client.ensure_workflow, *resources)
+        response = attempt(
+            client.ensure_job if isinstance(resources[0], JobSpec) else client.ensure_workflow, *resources
+        )
     else:
-        answer = attempt(client.apply, resources, application=APPLICATION, prune=prune)
-    if not expect(answer, model.accepts(namespace, resources, prune=prune), 3):
+        response = attempt(client.apply, resources, application=APPLICATION, prune=prune)
+    if not expect(response, model.accepts(namespace, resources, prune=prune), 3):
         return
-    results = {one.name: one for one in ([answer] if way == "ensure" else answer)}
-    leaving = model.leaving(namespace, resources) if prune else []
+    results = {one.name: one for one in ([response] if way == "ensure" else response)}
+    pruned_names = model.pruned_names(namespace, resources) if prune else []
     step.text += " -> " + ", ".join(f"{name} {one.outcome} {one.id}" for name, one in results.items())
     step.targets = [job for name in results for job in model.named((namespace, name))]
     outcomes = model.deploy(namespace, resources, results)
-    for key in leaving:
+    for key in pruned_names:
         if key[1] in results or not all(job.is_gone for job in model.named(key)):
             outcomes[key[1]] = "PRUNED"
             model.prune(key)
@@ -133,10 +135,10 @@ def change_jobs(world: World, step: Step) -> None:
     if way == "one":
         job = step.rng.choice(jobs)
         key = _id_or_name(world, step, job)
-        step.text, step.targets, step.rule = f"job {verb} {key}", [job], rules.of_reaching(job)
+        step.text, step.targets, step.rule = f"job {verb} {key}", [job], rules.rule_for_missing(job)
         before = job.state
-        answer = attempt(getattr(world.clients[step.namespace], verb), key)
-        if expect(answer, _change_job(world, step, verb, job, key), step.rule):
+        response = attempt(getattr(world.clients[step.namespace], verb), key)
+        if expect(response, _change_job(world, step, verb, job, key), step.rule):
             _change_earlier_steps(world, verb, job)
         step.is_audited = _has_changed(job, before)
         return
@@ -148,14 +150,14 @@ def change_jobs(world: World, step: Step) -> None:
         keys = {job: job.id for job in reversed(_jobs(world, step)) if matches(job, job.spec.handler)}
     step.targets = [*keys]
     before = [job.state for job in step.targets]
-    step.rule = max(map(rules.of_reaching, step.targets), default=0)
-    for job in _in_turns(world, [*keys], verb, holds_workflows=way == "filter"):
+    step.rule = max(map(rules.rule_for_missing, step.targets), default=0)
+    for job in _in_cluster_order(world, [*keys], verb, suppresses_workflows=way == "filter"):
         if _change_job(world, step, verb, job, keys[job]) and way == "several":
             _change_earlier_steps(world, verb, job)
     step.is_audited = any(_has_changed(job, state) for job, state in zip(keys, before, strict=True))
 
 
-def _in_turns(world: World, jobs: list[Job], verb: str, *, holds_workflows: bool) -> Iterator[Job]:
+def _in_cluster_order(world: World, jobs: list[Job], verb: str, *, suppresses_workflows: bool) -> Iterator[Job]:
     """Yields the jobs of a command, and lets followers act between two of its entries.
 
     The manual leaves the order and the entries open, so both are taken from the feed.
@@ -169,9 +171,9 @@ def _in_turns(world: World, jobs: list[Job], verb: str, *, holds_workflows: bool
     for job, following in zip(jobs, [*jobs[1:], None], strict=False):
         yield job
         if following and job.id in entries and entries[job.id][0] < entries[following.id][0]:
-            is_within = verb in ("cancel", "delete") and holds_workflows and 0 < job.workflow == following.workflow
+            is_within = verb in ("cancel", "delete") and suppresses_workflows and 0 < job.workflow == following.workflow
             model.spared = model.steps(job.workflow) if is_within else []
-            model.settle()
+            model.propagate_all()
     model.spared = []
 
 
@@ -201,9 +203,9 @@ def update_job(world: World, step: Step) -> None:
         job, payload = step.rng.choice(jobs), Specs(step.rng, world.features).payload()
         key = _id_or_name(world, step, job)
         step.text, step.targets = f"job update {key} --payload {payload}", [job]
-        answer = attempt(world.clients[step.namespace].update, key, payload=payload)
+        response = attempt(world.clients[step.namespace].update, key, payload=payload)
         # An update that changes nothing is accepted, even for a cancelled job.
-        expect(answer, payload == job.spec.payload or world.model.update(job, replace(job.spec, payload=payload)), 0)
+        expect(response, payload == job.spec.payload or world.model.update(job, replace(job.spec, payload=payload)), 0)
 
 
 def trigger_job(world: World, step: Step) -> None:
@@ -211,10 +213,10 @@ def trigger_job(world: World, step: Step) -> None:
         job, payload = step.rng.choice(jobs), step.rng.choice((None, Specs(step.rng, world.features).payload()))
         key = _id_or_name(world, step, job)
         step.text, step.targets = f"job trigger {key}" + (f" --payload {payload}" if payload else ""), [job]
-        answer = attempt(world.clients[step.namespace].trigger, key, payload=payload)
-        if expect(answer, not job.is_cancelled, 0):
-            world.model.trigger(job, ms(answer.scheduled_for), payload)
-            step.is_audited = not answer.skipped
+        response = attempt(world.clients[step.namespace].trigger, key, payload=payload)
+        if expect(response, not job.is_cancelled, 0):
+            world.model.trigger(job, ms(response.scheduled_for), payload)
+            step.is_audited = not response.skipped
 
 
 def change_workflow(world: World, step: Step) -> None:
@@ -222,24 +224,24 @@ def change_workflow(world: World, step: Step) -> None:
     if not (workflows := sorted({job.workflow for job in _jobs(world, step) if job.workflow})):
         return
     number = step.rng.choice(workflows)
-    names = [key for key, holders in model.holders.items() if holders[-1:] == [number]]
+    names = [key for key, ids_by_name in model.ids_by_name.items() if ids_by_name[-1:] == [number]]
     key = step.rng.choice([number, *(name for _, name in names if not model.jobs[number].is_retired)])
     step.text, step.targets, step.ends = f"workflow {verb} {key}", model.steps(number), verb in ("cancel", "delete")
     earlier = model.replaced_by(number) if key != number or verb in ("pause", "resume") else []
-    step.rule = max(map(rules.of_reaching, step.targets + earlier))
-    answer = attempt(getattr(world.clients[step.namespace], f"{verb}_workflow"), key)
+    step.rule = max(map(rules.rule_for_missing, step.targets + earlier))
+    response = attempt(getattr(world.clients[step.namespace], f"{verb}_workflow"), key)
     if verb == "trigger":
         roots = model.roots_to_trigger(number)
-        for job in roots if expect(answer, bool(roots), step.rule) else ():
+        for job in roots if expect(response, bool(roots), step.rule) else ():
             if job.recurs:
-                model.trigger(job, ms(answer))
+                model.trigger(job, ms(response))
             else:
                 job.next_ms = model.now_ms
         step.is_audited = bool(roots)
         return
     before = [job.state for job in step.targets]
     reached = [*sorted({job.workflow for job in earlier}), number]
-    expect(answer, True in [model.change_workflow(verb, one) for one in reached] or bool(earlier), step.rule)
+    expect(response, True in [model.change_workflow(verb, one) for one in reached] or bool(earlier), step.rule)
     step.is_audited = verb == "delete" or before != [job.state for job in step.targets]
     step.targets += earlier
 
@@ -258,7 +260,7 @@ def change_with_bad_filter(world: World, step: Step) -> None:
     step.text, step.rule = f"{command} {options} --yes --wait", 2
     code, output = world.wire.run(step.text)
     if code != 2:
-        raise Broken(2, f"the filter must be refused, but the command exits with {code}: {output.strip()}")
+        raise RuleBroken(2, f"the filter must be refused, but the command exits with {code}: {output.strip()}")
 
 
 # --- changing executions ---
@@ -292,9 +294,9 @@ def change_executions(world: World, step: Step) -> None:
             change(one)
             if "small steps" in world.features:
                 # Each item is a step of its own, and followers act between two steps.
-                world.model.settle()
+                world.model.propagate_all()
         freed = {one.job for one in chosen}
-        queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.forerunners))]
+        queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.predecessors))]
         moved_up = [one for job in queues for one in job.unfinished if not one.id]
         for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
             chosen += world.model.cancel_due(job)
@@ -311,7 +313,7 @@ def change_executions(world: World, step: Step) -> None:
         ids = [one.id for one in chosen]
         step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}"
         is_possible = verb != "replay" or not any(one.job.is_cancelled for one in chosen)
-        step.is_audited = is_possible and not chosen[0].is_told_to_stop
+        step.is_audited = is_possible and not chosen[0].is_cancel_requested
         if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids), is_possible, 0):
             for one in chosen:
                 change(one)
@@ -331,7 +333,7 @@ def work(world: World, step: Step) -> None:
         by_id = {one.id: one for one in world.model.executions()}
         taken = [by_id[number] for number in leased.executions]
         rules.check_input(world, leased, taken)
-        rules.check_turns(world, taken)
+        rules.check_round_robin(world, taken)
         for one in taken:
             world.model.lease(one)
         if step.rng.random() < 0.75:
@@ -415,12 +417,12 @@ def _run(world: World, step: Step, line: str) -> None:
     step.text = line
     code, output = world.wire.run(f"{line} --namespace {step.namespace}")
     if code == 2:
-        raise Broken(0, f"the command line is not understood: {output.strip()}")
+        raise RuleBroken(0, f"the command line is not understood: {output.strip()}")
 
 
-Intention = Callable[[World, Step], None]
+Operation = Callable[[World, Step], None]
 # The weight of each intention, and the feature that it needs.
-INTENTIONS: dict[Intention, tuple[int, str | None]] = {
+OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     create_job: (4, "jobs"),
     create_backlog: (2, "backlogs"),
     create_workflow: (3, "workflows"),

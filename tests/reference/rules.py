@@ -9,7 +9,7 @@ from raftsched.state.results import Leased
 from tests.reference import advice
 from tests.reference.jobs import ONCE, Execution, Job, ms
 from tests.reference.specs import SECRET
-from tests.reference.world import Broken, Step, World, attempt
+from tests.reference.world import RuleBroken, Step, World, attempt
 
 RULES = {
     0: "The cluster does as the manual says.",
@@ -24,12 +24,12 @@ RULES = {
     9: "An execution gets the right payload, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
 }
-_MOST_LEASES_WITHOUT_A_TURN = 2
+_MOST_LEASES_UNSERVED = 2
 
 # --- checks within a step ---
 
 
-def of_reaching(job: Job) -> int:
+def rule_for_missing(job: Job) -> int:
     """The rule that a command breaks if it misses this job."""
     if job.is_retired or (job.state == "COMPLETED" and job.unfinished):
         return 7
@@ -39,9 +39,9 @@ def of_reaching(job: Job) -> int:
 def check_outcomes(outcomes: Mapping[str, str], results: Mapping[str, Ensured]) -> None:
     """Rule 3: the call reports what it must have done."""
     for name in sorted({*outcomes, *results}):
-        told = results[name].outcome if name in results else None
-        if told != outcomes.get(name):
-            raise Broken(3, f"{name} is reported as {told}, not as {outcomes.get(name)}")
+        reported = results[name].outcome if name in results else None
+        if reported != outcomes.get(name):
+            raise RuleBroken(3, f"{name} is reported as {reported}, not as {outcomes.get(name)}")
 
 
 def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
@@ -49,30 +49,34 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
     upstreams = dict(leased.upstreams)
     for one, payload in zip(taken, leased.payloads, strict=True):
         if one.state != "WAITING":
-            raise Broken(0, f"execution {one.id} was leased though it is {one.state}")
+            raise RuleBroken(0, f"execution {one.id} was leased though it is {one.state}")
         if payload.decode() != one.payload:
-            raise Broken(9, f"execution {one.id} of {one.job} has the payload {payload.decode()}, not {one.payload}")
-        told = {upstream.job: upstream.execution for upstream in upstreams.get(one.id, ())}
+            raise RuleBroken(
+                9, f"execution {one.id} of {one.job} has the payload {payload.decode()}, not {one.payload}"
+            )
+        reported = {upstream.job: upstream.execution for upstream in upstreams.get(one.id, ())}
         ends = world.model.ends(one.job, one.time_ms if one.job.recurs else ONCE)
         for upstream, end in zip(one.job.upstreams, ends, strict=True):
             if end != "succeeded" or upstream in one.job.lost_results:
                 continue
             # The success may be that of a job that the upstream has replaced.
-            source = world.model.started[one.job.heard_from[one.time_ms if upstream.recurs else ONCE, upstream] - 1]
-            result = attempt(world.client.get_result, told.get(upstream.id) or 1)
+            source = world.model.started[
+                one.job.outcome_numbers[one.time_ms if upstream.recurs else ONCE, upstream] - 1
+            ]
+            result = attempt(world.client.get_result, reported.get(upstream.id) or 1)
             if result != b"result of %d" % source.id and not source.job.is_deleted:
-                raise Broken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
+                raise RuleBroken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
 
 
-def check_turns(world: World, taken: list[Execution]) -> None:
+def check_round_robin(world: World, taken: list[Execution]) -> None:
     """Rule 8: handlers take turns, also with jobs that are due and have not fired."""
     ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
     due = {job.spec.handler for job in world.model.due() if not job.recurs}
     served = {world.seen.executions[one.id].handler for one in taken}
     world.passed_over = {handler: world.passed_over.get(handler, 0) + 1 for handler in (ready | due) - served}
     for handler, leases in world.passed_over.items():
-        if leases > _MOST_LEASES_WITHOUT_A_TURN:
-            raise Broken(8, f"the handler {handler} has had no turn in {leases} leases")
+        if leases > _MOST_LEASES_UNSERVED:
+            raise RuleBroken(8, f"the handler {handler} has had no turn in {leases} leases")
 
 
 # --- checks after a step ---
@@ -95,13 +99,13 @@ def other_namespace_is_untouched(world: World, step: Step) -> Iterator[str]:
             yield f"the call has caused {event.type} for job {event.job_id} in {event.namespace}"
 
 
-def names_mean_their_holders(world: World, step: Step) -> Iterator[str]:
-    for (namespace, name), holders in world.model.holders.items() if step.rule == 3 else ():
+def names_resolve_to_current_jobs(world: World, step: Step) -> Iterator[str]:
+    for (namespace, name), ids_by_name in world.model.ids_by_name.items() if step.rule == 3 else ():
         jobs, client = world.model.named((namespace, name)), world.clients[namespace]
         if namespace == step.namespace and any(not job.is_gone and not job.is_retired for job in jobs):
             found = attempt(client.get_workflow if jobs[0].workflow else client.get, name)
-            if isinstance(found, RaftschedError) or found.id != holders[-1]:
-                yield f"the name {name} does not lead to {holders[-1]}"
+            if isinstance(found, RaftschedError) or found.id != ids_by_name[-1]:
+                yield f"the name {name} does not lead to {ids_by_name[-1]}"
 
 
 def records_are_true(world: World, step: Step) -> Iterator[str]:
@@ -133,7 +137,7 @@ def occurrences_count_once(world: World, _step: Step) -> Iterator[str]:
     world.model.counts = counted
 
 
-def runs_read_as_they_went(world: World, step: Step) -> Iterator[str]:
+def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:
     model = world.model
     touched = {model.jobs[one.job_id].workflow for one in world.seen.events if one.job_id in model.jobs}
     for workflow in sorted(
@@ -165,25 +169,25 @@ def _may_start(job: Job, time_ms: int) -> bool:
     return job.next_ms is not None and (not job.recurs or job.next_ms <= time_ms)
 
 
-def feed_shows_returns(world: World, _step: Step) -> Iterator[str]:
-    told = {event.job_id for event in world.seen.events}
+def feed_shows_state_changes(world: World, _step: Step) -> Iterator[str]:
+    reported = {event.job_id for event in world.seen.events}
     for number, job in world.seen.jobs.items():
         before = world.before.jobs.get(number)
-        if before and before.state != job.state and number not in told:
+        if before and before.state != job.state and number not in reported:
             yield f"the feed has no event for job {number}, which went from {before.state} to {job.state}"
 
 
 def names_reach_history(world: World, step: Step) -> Iterator[str]:
     model = world.model
-    for key, holders in model.holders.items() if step.rule == 3 else ():
+    for key, ids_by_name in model.ids_by_name.items() if step.rule == 3 else ():
         jobs, client = model.named(key), world.clients[key[0]]
         if jobs and not jobs[0].workflow and not jobs[0].is_gone and jobs[0] in step.targets:
             for call in (client.explain, lambda name, client=client: [*client.executions(name)]):
                 if isinstance(error := attempt(call, key[1]), RaftschedError):
                     yield f"the name {key[1]} no longer finds {jobs[0]}: {error}"
-            earlier = {record.id for number in holders[-2:-1] for record in client.audit(number)}
+            earlier = {record.id for number in ids_by_name[-2:-1] for record in client.audit(number)}
             if earlier and not earlier <= {record.id for record in client.audit(key[1])}:
-                yield f"the trail of the name {key[1]} lacks records of job {holders[-2]}"
+                yield f"the trail of the name {key[1]} lacks records of job {ids_by_name[-2]}"
 
 
 def backlog_counts(world: World, _step: Step) -> Iterator[str]:
@@ -198,11 +202,11 @@ Check = Callable[[World, Step], Iterator[str]]
 # These checks read only events, so they hold even where the comparison fails.
 FIRST: dict[Check, int] = {ending_starts_nothing: 1, other_namespace_is_untouched: 2}
 THEN: dict[Check, int] = {
-    names_mean_their_holders: 3,
+    names_resolve_to_current_jobs: 3,
     records_are_true: 4,
     occurrences_count_once: 4,
-    runs_read_as_they_went: 5,
-    feed_shows_returns: 6,
+    run_states_match_their_steps: 5,
+    feed_shows_state_changes: 6,
     names_reach_history: 7,
     backlog_counts: 8,
     advice.why_is_true_and_useful: 10,

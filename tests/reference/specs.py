@@ -57,7 +57,7 @@ class Specs:
             max_runs=rng.randint(1, 3) if name and self._draws("max_runs") else 0,
         )
 
-    def follower(self, upstreams: list[Any], *, recurs: bool, name: str | None = None) -> JobSpec:
+    def downstream(self, upstreams: list[Any], *, recurs: bool, name: str | None = None) -> JobSpec:
         policy = self._rng.choice(_OVERLAPS) if recurs and self._draws("overlapping followers") else OverlapPolicy.ALLOW
         overlap = self._overlap(policy) if recurs else {}
         return self._job(name=name, depends_on=upstreams, rule=self._rng.choice(_RULES), **overlap)
@@ -66,7 +66,7 @@ class Specs:
         rng = self._rng
         nodes = [Node(f"root{number}", self.root(recurs=recurs)) for number in range(rng.randint(1, 2))]
         for number in range(rng.randint(1, 3)):
-            spec = self.follower([], recurs=recurs)
+            spec = self.downstream([], recurs=recurs)
             upstreams = self._some([node.name for node in nodes])
             job = replace(spec, rule=DependencyRule.UNSPECIFIED)
             nodes.append(Node(f"step{number}", job, depends_on=upstreams, rule=spec.rule))
@@ -106,7 +106,7 @@ class Specs:
         recurs = _recurs(file, name) if old else recurs
         earlier = [one for one in JOB_NAMES[: JOB_NAMES.index(name)] if one in file and _recurs(file, one) == recurs]
         if earlier and self._rng.random() < 0.8:
-            return self.follower(self._some(earlier), recurs=recurs, name=name)
+            return self.downstream(self._some(earlier), recurs=recurs, name=name)
         return old if old and not old.depends_on else self.root(recurs=recurs, name=name)
 
     def _job(self, **settings: Any) -> JobSpec:
@@ -138,15 +138,15 @@ def _recurs(file: dict[str, Resource], name: str) -> bool:
 def _remove(file: dict[str, Resource], name: str) -> None:
     """Removes a resource with its followers."""
     file.pop(name, None)
-    for follower in [one.name for one in file.values() if name in getattr(one, "depends_on", ())]:
-        _remove(file, follower)
+    for downstream in [one.name for one in file.values() if name in getattr(one, "depends_on", ())]:
+        _remove(file, downstream)
 
 
-def words(resource: Resource | Node) -> str:
+def describe(resource: Resource | Node) -> str:
     """The settings that matter, for the list of steps."""
     if isinstance(resource, WorkflowSpec):
         adopted = f" adopting {resource.adopt_id}" if resource.adopt_id else ""
-        return f"{resource.name}{adopted}[{'; '.join(map(words, resource.nodes))}]"
+        return f"{resource.name}{adopted}[{'; '.join(map(describe, resource.nodes))}]"
     spec = resource.job if isinstance(resource, Node) else resource
     if resource.depends_on:
         parts = [f"{resource.rule.lower()} of {','.join(map(str, resource.depends_on))}"]

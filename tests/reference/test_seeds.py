@@ -7,25 +7,25 @@ import pytest
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import rows
 from tests.reference import trial
-from tests.reference.operations import INTENTIONS
+from tests.reference.operations import OPERATIONS
 
 SEEDS = (*range(1, 7), 17, 18)
 # The first seed that shows the planted bug. The search goes on from here if the draws change.
-PLANTED_FROM = 3
+FIRST_MUTANT_SEED = 3
 
 
-def test_the_ten_rules_hold_while_every_intention_is_drawn() -> None:
+def test_the_ten_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
     for seed in SEEDS:
         outcome = trial.run(seed)
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
-    assert set(made) == {intention.__name__ for intention in INTENTIONS}
+    assert set(made) == {operation.__name__ for operation in OPERATIONS}
 
 
 def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pausing, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
-    fault = next(fault for seed in range(PLANTED_FROM, 100) if (fault := trial.run(seed).faults.get(6)))
+    fault = next(fault for seed in range(FIRST_MUTANT_SEED, 100) if (fault := trial.run(seed).faults.get(6)))
     assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
     assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))
     assert all(step in str(fault) for step in fault.steps)

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.reference import comparison, node, rules
-from tests.reference.operations import INTENTIONS, Intention
-from tests.reference.world import NAMESPACES, Broken, Step, World
+from tests.reference.operations import OPERATIONS, Operation
+from tests.reference.world import NAMESPACES, RuleBroken, Step, World
 
 STEPS = 64
 # A seed has at least one feature of each of these pairs, and each other feature by its chance. Few features at a time
@@ -82,26 +82,26 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
                 outcome.made[_make(world, steps[-1]).__name__] += 1
                 for rule, text in _breaches(world, steps[-1]):
                     note(rule, text)
-        except Broken as broken:
+        except RuleBroken as broken:
             note(broken.rule, str(broken))
         except Exception as error:  # noqa: BLE001  reported with its seed and steps
             note(0, f"{error!r}\n{traceback.format_exc()}")
     return outcome
 
 
-def _make(world: World, step: Step) -> Intention:
+def _make(world: World, step: Step) -> Operation:
     """Draws intentions until one finds something to act on."""
-    weights = {one: weight for one, (weight, feature) in INTENTIONS.items() if feature in (None, *world.features)}
+    weights = {one: weight for one, (weight, feature) in OPERATIONS.items() if feature in (None, *world.features)}
     world.move_clock(world.node.now_ms + 10)
     while not step.text:
-        (intention,) = step.rng.choices([*weights], [*weights.values()])
-        intention(world, step)
-    return intention
+        (operation,) = step.rng.choices([*weights], [*weights.values()])
+        operation(world, step)
+    return operation
 
 
 def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
-    world.node.settle()
-    world.look()
+    world.node.run_until_idle()
+    world.take_snapshot()
     comparison.follow_time(world)
     yield from ((rule, text) for check, rule in rules.FIRST.items() for text in check(world, step))
     comparison.compare(world, step)

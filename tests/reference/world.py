@@ -14,7 +14,7 @@ from tests.reference.node import Wire
 NAMESPACES = ("default", "staging")
 
 
-class Broken(Exception):
+class RuleBroken(Exception):
     """A rule does not hold. Rule 0 stands for any other difference between the cluster and the model."""
 
     def __init__(self, rule: int, text: str) -> None:
@@ -76,7 +76,7 @@ class World:
         with self.node.store.read() as view:
             return EventBatch(read_batch(view, self._index, FeedFilter()))
 
-    def look(self) -> None:
+    def take_snapshot(self) -> None:
         self.before, self.seen = self.seen, self.peek()
         self._index = self.seen.index
 
@@ -98,8 +98,8 @@ def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         return error
 
 
-def expect(answer: Any, is_accepted: bool | None, rule: int) -> bool:
+def expect(response: Any, is_accepted: bool | None, rule: int) -> bool:
     """Compares an answer of `attempt` with the model's, where None allows both. Returns whether it was accepted."""
-    if isinstance(answer, RaftschedError) == is_accepted:
-        raise Broken(rule, f"the call was refused: {answer}" if is_accepted else "the call must be refused")
-    return not isinstance(answer, RaftschedError)
+    if isinstance(response, RaftschedError) == is_accepted:
+        raise RuleBroken(rule, f"the call was refused: {response}" if is_accepted else "the call must be refused")
+    return not isinstance(response, RaftschedError)

@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Iterable
 
-from tests.sim.runner import Verdict, verdicts
+from tests.sim.runner import SeedResult, run_seeds
 
 
 def main() -> int:
@@ -34,7 +34,7 @@ def main() -> int:
     else:
         seeds = (given.seed,)
     return run(
-        verdicts(
+        run_seeds(
             seeds, given.minutes, given.jobs, mixed=given.mixed, corrected=given.corrected, consensus=given.consensus
         ),
         keep_going=given.keep_going,
@@ -42,21 +42,21 @@ def main() -> int:
     )
 
 
-def run(found: Iterable[Verdict], *, keep_going: bool, quiet: bool) -> int:
+def run(found: Iterable[SeedResult], *, keep_going: bool, quiet: bool) -> int:
     count, simulated_s, cpu_s = 0, 0.0, 0.0
     failed: list[int] = []
     try:
-        for verdict in found:
+        for result in found:
             count += 1
-            cpu_s += verdict.cpu_s
-            if verdict.outcome is None:
-                failed.append(verdict.seed)
-                print(verdict.line(), flush=True)
+            cpu_s += result.cpu_s
+            if result.outcome is None:
+                failed.append(result.seed)
+                print(result.line(), flush=True)
                 if not keep_going:
                     break
                 continue
-            simulated_s += verdict.outcome.simulated_s
-            print(f"seed {verdict.seed} ok {verdict.cpu_s:.1f} s" if quiet else verdict.line(), flush=True)
+            simulated_s += result.outcome.simulated_s
+            print(f"seed {result.seed} ok {result.cpu_s:.1f} s" if quiet else result.line(), flush=True)
     except KeyboardInterrupt:
         print("interrupted", flush=True)
     print(

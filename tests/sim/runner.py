@@ -15,7 +15,7 @@ from tests.sim.world.timeline import Violation
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class SeedResult:
     """On one seed: what came of it, or how it broke a promise."""
 
     seed: int
@@ -33,7 +33,7 @@ class Verdict:
         )
 
 
-def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool) -> Verdict:
+def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool) -> SeedResult:
     """Runs one seed."""
     began_s = time.process_time()
     if not gc.get_freeze_count():
@@ -44,10 +44,10 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus:
         outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
     except Violation as error:
         text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
-        return Verdict(seed, time.process_time() - began_s, violation=text)
+        return SeedResult(seed, time.process_time() - began_s, violation=text)
     except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
-        return Verdict(seed, time.process_time() - began_s, violation=f"seed {seed} ended: {traceback.format_exc()}")
-    return Verdict(seed, time.process_time() - began_s, outcome)
+        return SeedResult(seed, time.process_time() - began_s, violation=f"seed {seed} ended: {traceback.format_exc()}")
+    return SeedResult(seed, time.process_time() - began_s, outcome)
 
 
 def for_consensus(seed: int, settings: Settings) -> Settings:
@@ -68,11 +68,11 @@ def for_consensus(seed: int, settings: Settings) -> Settings:
     )
 
 
-def verdicts(
+def run_seeds(
     seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool
-) -> Iterator[Verdict]:
+) -> Iterator[SeedResult]:
     """In the order in which they come."""
-    one = partial(judge, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus)
+    one = partial(run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus)
     if jobs <= 1:
         yield from map(one, seeds)
         return

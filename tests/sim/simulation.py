@@ -17,18 +17,18 @@ from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
 from tests.sim.actors import deployments
-from tests.sim.actors.access_admin import Keeper
+from tests.sim.actors.access_admin import AccessAdmin
 from tests.sim.actors.alert_rules import AlertRules
 from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
-from tests.sim.actors.namespace_admin import Teams, slow_moves
+from tests.sim.actors.namespace_admin import NamespaceAdmin, slow_moves
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.actors.specs import CHANGES_MS
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
-from tests.sim.checks.final_checks import StateView, is_drained, settle
+from tests.sim.checks.final_checks import StateView, check_final_state, is_drained
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.searches import check_searches
 from tests.sim.checks.witness import Witness
@@ -45,8 +45,8 @@ ROOT = Path(__file__).resolve().parents[2]
 # Numbers of the parties on the network: nodes from 1, then workers, then clients from this one.
 FIRST_CLIENT = 201
 # How often logs and one node's indexes are compared.
-LOOK_EVERY_US = 10 * SECOND_US
-SEARCH_EVERY_LOOKS = 4
+CHECK_EVERY_US = 10 * SECOND_US
+SEARCH_EVERY_CHECKS = 4
 # Until what clients have given up on is carried out, or never will be.
 LATE_US = 6 * SECOND_US
 # After the last fault: until a leader is there; until all is drained, also where what gathered meanwhile runs one by
@@ -253,12 +253,12 @@ class Simulation:
             if settings.ahead_ms
             else None
         )
-        self._keeper = Keeper(self.nodes, self.timeline, self._rng("keeper"))
+        self._access_admin = AccessAdmin(self.nodes, self.timeline, self._rng("keeper"))
         self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
         self._readers = Readers(self.nodes, self.timeline, self.witness, self._rng("readers"))
         self._alert_rules = AlertRules(self.nodes, self._rng("alerts"))
-        self._look_rng = self._rng("looks")
-        self._looks = self._led_looks = 0
+        self._check_rng = self._rng("looks")
+        self._checks = self._checks_with_leader = 0
 
     def _rng(self, name: str) -> random.Random:
         """A source of chance of its own for each part: more of one does not change the others."""
@@ -283,19 +283,19 @@ class Simulation:
             self._readers.start(self.settings.read_pause_s)
         if self.settings.pauses_queues:
             self._on_call.start()
-            self._keeper.start()
+            self._access_admin.start()
         if self.settings.has_namespaces:
-            Teams(self.nodes, self.timeline, self._rng("teams")).start(self.workers, self.settings.fault_s / 2)
+            NamespaceAdmin(self.nodes, self.timeline, self._rng("teams")).start(self.workers, self.settings.fault_s / 2)
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
         while self.timeline.now_us < end_us:
-            self.timeline.run_until(min(end_us, self.timeline.now_us + LOOK_EVERY_US))
-            self._look()
+            self.timeline.run_until(min(end_us, self.timeline.now_us + CHECK_EVERY_US))
+            self._check_periodically()
             if self.settings.has_alerts:
                 self._alert_rules.change_some()
-            self._looks += 1
-            self._led_looks += self.leader() is not None
+            self._checks += 1
+            self._checks_with_leader += self.leader() is not None
         summary = self._finish()
         self.close()
         return Outcome(
@@ -321,18 +321,18 @@ class Simulation:
         """What happened, for people."""
         counts = self.witness.counts
         return (
-            f"led at {self._led_looks} of {self._looks} looks, "
+            f"led at {self._checks_with_leader} of {self._checks} looks, "
             f"{len(self.ledger.jobs)} jobs, {counts.entries} entries, {counts.elections} elections, "
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
             f"culprits {self.witness.worker_groups.culprits}, alerts {dict(self.witness.feed.raised)}, "
-            f"ahead {counts.ahead}, confined {self.witness.worker_groups.confined}, reads {self._readers.answered}, "
+            f"ahead {counts.ahead}, confined {self.witness.worker_groups.confined}, reads {self._readers.completed}, "
             f"calls {self.ledger.calls}, faults {self.faults.begun}"
         )
 
     def leader(self) -> SimNode | None:
         """The leader of the highest term."""
-        leading = [node for node in self.nodes if node.is_answering and node.leads]
+        leading = [node for node in self.nodes if node.is_responsive and node.leads]
         return max(leading, key=lambda node: node.replica.term, default=None)
 
     def _until(self, within_us: int, done: "object", what: str) -> None:
@@ -362,17 +362,17 @@ class Simulation:
         if self.loop.errors:
             raise Violation(f"a client: {self.loop.errors[0]}")
 
-    def _look(self) -> None:
+    def _check_periodically(self) -> None:
         """What is too much work for every step."""
         gc.collect(1)
         self._check_loops()
-        up = [node for node in self.nodes if node.is_up and not node.damaged]
+        up = [node for node in self.nodes if node.is_up and not node.was_corrupted]
         self.witness.check_logs(node.replica for node in up)
         if up:
-            engine = self._look_rng.choice(up).live.engine
+            engine = self._check_rng.choice(up).live.engine
             StateView(engine.machine, engine.store, self.witness.history).check_indexes()
-            if self._looks % SEARCH_EVERY_LOOKS == 1:
-                check_searches(engine.machine.view(), self._rng(f"search {self._looks}"))
+            if self._checks % SEARCH_EVERY_CHECKS == 1:
+                check_searches(engine.machine.view(), self._rng(f"search {self._checks}"))
             self._on_call.look(engine.machine)
 
     # --- the end ----------------------------------------------------------------------------------------------------
@@ -381,21 +381,21 @@ class Simulation:
         """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
         timeline = self.timeline
         timeline.note("faults are over", 0)
-        self._on_call.is_open = self._keeper.is_open = self._readers.is_open = False
+        self._on_call.is_open = self._access_admin.is_open = self._readers.is_open = False
         for client in self.clients:
             client.is_open = False
         if self._upgrades:
             self._upgrades.finish()
         self.faults.stop()
-        self._until(RECOVER_US, self._is_whole, "all nodes ready under one leader")
+        self._until(RECOVER_US, self._is_healthy, "all nodes ready under one leader")
         self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls are answered")
         timeline.run_until(timeline.now_us + LATE_US)
         self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
         until_ms = self.witness.cluster_ms
         self._until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
         self._until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts are the breaches")
-        self._until(RECOVER_US, self._is_even, "all nodes have applied the same")
-        self._look()
+        self._until(RECOVER_US, self._is_converged, "all nodes have applied the same")
+        self._check_periodically()
         machines = [node.live.engine.machine for node in self.nodes]
         if len({machine.digest for machine in machines}) != 1:
             raise Violation("the nodes' states differ at the same index")
@@ -411,15 +411,15 @@ class Simulation:
             return self._corrections.judge(StateView(engine.machine, engine.store))
         if self.settings.has_deployments:
             return deployments.judge(self.ledger, StateView(engine.machine, engine.store), until_ms)
-        return settle(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
+        return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
 
-    def _is_whole(self) -> bool:
+    def _is_healthy(self) -> bool:
         leader = self.leader()
         return (
             leader is not None
             and len(leader.replica.membership.voters) == len(self.nodes)
             and all(
-                node.has_joined_for_good and node.replica.leader_id == leader.number and node.live.health == SERVING
+                node.has_durably_joined and node.replica.leader_id == leader.number and node.live.health == SERVING
                 for node in self.nodes
             )
         )
@@ -431,7 +431,7 @@ class Simulation:
         engine = leader.live.engine
         return is_drained(engine.machine, engine.store, until_ms=until_ms, slack_ms=OVERDUE_MS)
 
-    def _is_even(self) -> bool:
+    def _is_converged(self) -> bool:
         if not all(node.is_up for node in self.nodes):
             return False
         return len({node.live.engine.machine.applied_index for node in self.nodes}) == 1

@@ -63,6 +63,6 @@ def test_no_request_is_dated_by_the_old_time_even_if_all_nodes_restart(ahead: Si
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 5))])
-def test_jobs_go_on_amid_other_faults(seed: int) -> None:
+def test_jobs_continue_after_a_correction_amid_other_faults(seed: int) -> None:
     settings = replace(Settings.drawn(seed, fault_s=40, corrected=True), ahead_ms=HOUR_MS)
     assert not simulate(seed, settings=settings).summary.startswith("0 rewinds")

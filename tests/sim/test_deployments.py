@@ -24,7 +24,7 @@ def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyP
         simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))
 
 
-def test_a_repeat_that_follows_a_name_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_repeated_cancel_that_hits_the_successor_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pinned_names, "apply_named", lambda _, apply, *arguments: apply(*arguments))
     with pytest.raises(Violation, match="one request has cancelled"):
         simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))

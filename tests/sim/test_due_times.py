@@ -53,12 +53,12 @@ def test_a_run_a_millisecond_before_it_is_due_is_too_early(node: Node, is_around
     assert (times.early > 0) == is_around
 
 
-def test_what_a_jitter_delays_may_begin_with_an_update_and_not_before_its_scheduled_time(node: Node) -> None:
+def test_an_update_may_end_a_jitter_delay_but_not_before_the_scheduled_time(node: Node) -> None:
     for offset_ms, row in fired(node, is_around=True):
         assert_earliest(node, DueTimes(), row, SCHEDULED_MS + min(0, offset_ms), is_updated=True)
 
 
-def test_a_replay_may_come_as_early_as_what_it_replays_and_a_backfill_may_not(node: Node) -> None:
+def test_a_replay_may_start_as_early_as_its_original_but_a_backfill_may_not(node: Node) -> None:
     for offset_ms, row in fired(node, is_around=True):
         replay = replace(row, cause=execution_pb2.EXECUTION_CAUSE_REPLAY)
         assert_earliest(node, DueTimes(), replay, SCHEDULED_MS + min(0, offset_ms))
@@ -66,7 +66,7 @@ def test_a_replay_may_come_as_early_as_what_it_replays_and_a_backfill_may_not(no
         assert_earliest(node, DueTimes(), backfill, SCHEDULED_MS)
 
 
-def test_what_came_due_before_its_jitter_was_changed_is_not_too_early(node: Node) -> None:
+def test_a_run_that_was_due_before_a_jitter_change_is_not_too_early(node: Node) -> None:
     early = next((offset_ms, row) for offset_ms, row in fired(node, is_around=True) if offset_ms < -1)
     (exact,) = node.create(1, due_ms=SCHEDULED_MS)
     context, (offset_ms, row) = node.machine._context, early
@@ -83,7 +83,7 @@ def test_what_came_due_before_its_jitter_was_changed_is_not_too_early(node: Node
         assert_earliest(node, times, changed, earliest_ms)
 
 
-def test_what_was_delayed_when_the_schedule_changed_may_wait_in_the_queue_and_what_came_later_is_due_by_its_jitter(
+def test_a_schedule_change_ends_the_jitter_delay_of_past_ticks_only(
     node: Node,
 ) -> None:
     offset_ms, row = max(fired(node, is_around=False), key=lambda found: found[0])

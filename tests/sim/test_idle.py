@@ -7,7 +7,7 @@ from tests.sim.simulation import Settings, Simulation
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US
 
-SETTLE_US = 5 * SECOND_US
+WARM_UP_US = 5 * SECOND_US
 IDLE_S = 60
 
 
@@ -32,13 +32,13 @@ def test_an_idle_cluster_does_little_more_than_send_heartbeats(tmp_path: Path) -
     messages: Counter[int] = Counter()
     for node in simulation.nodes:
         node.start()
-    simulation.timeline.run_until(SETTLE_US)
+    simulation.timeline.run_until(WARM_UP_US)
     leader = simulation.leader()
     assert leader is not None
     heartbeats = 1000 / leader.replica._config.heartbeat_ms
     for node in simulation.nodes:
         watch(node, rounds, messages)
-    simulation.timeline.run_until(SETTLE_US + IDLE_S * SECOND_US)
+    simulation.timeline.run_until(WARM_UP_US + IDLE_S * SECOND_US)
     simulation.close()
 
     # Two followers answer each heartbeat, and tell each other of themselves now and then.

@@ -55,7 +55,7 @@ def test_a_short_cut_delays_and_a_long_one_breaks(timeline: Timeline, network: N
     connection.send(2, 8)
     timeline.run_until(SECOND_US)
     assert (a.got, b.got) == ([8], [])
-    network.mend()
+    network.heal()
     timeline.run_until(20 * SECOND_US)
     assert (b.got, a.losses) == ([7], 0)
     network.cut([(2, 1)])
@@ -64,7 +64,7 @@ def test_a_short_cut_delays_and_a_long_one_breaks(timeline: Timeline, network: N
     assert (a.losses, b.losses) == (1, 1)
 
 
-def test_what_is_on_its_way_when_a_connection_breaks_is_lost(timeline: Timeline, network: Network) -> None:
+def test_messages_in_flight_are_lost_when_a_connection_breaks(timeline: Timeline, network: Network) -> None:
     connection, _, b = connected(network)
     connection.send(1, 7)
     connection.break_off()
@@ -72,19 +72,17 @@ def test_what_is_on_its_way_when_a_connection_breaks_is_lost(timeline: Timeline,
     assert (b.got, b.losses) == ([], 1)
 
 
-def test_an_end_that_went_away_unheard_is_noticed_when_it_can_be_reached_again(
-    timeline: Timeline, network: Network
-) -> None:
+def test_a_half_open_connection_is_reset_when_the_partition_heals(timeline: Timeline, network: Network) -> None:
     connection, a, _ = connected(network)
     network.cut([(2, 1)])
     connection.shut(2)
-    network.mend()
+    network.heal()
     connection.send(1, 7)
     timeline.run_until(SECOND_US)
     assert a.losses == 1
 
 
-def test_a_stream_that_ends_in_order_delivers_first(timeline: Timeline, network: Network) -> None:
+def test_a_graceful_close_delivers_pending_messages_first(timeline: Timeline, network: Network) -> None:
     connection, _, b = connected(network)
     connection.send(1, 7)
     connection.end(1)
@@ -100,7 +98,7 @@ def test_events_of_one_moment_happen_in_the_order_they_were_planned(timeline: Ti
     assert happened == list(range(10))
 
 
-def test_a_loop_that_is_paused_runs_what_waited_later(timeline: Timeline) -> None:
+def test_a_paused_event_loop_runs_its_due_callbacks_after_the_resume(timeline: Timeline) -> None:
     loop, ran = SimLoop(timeline), []
     loop.pause()
     loop.call_later(1.0, lambda: ran.append(timeline.now_us))
@@ -125,12 +123,12 @@ def test_a_power_loss_undoes_the_newest_commit_alone(tmp_path: Path) -> None:
     environment.close()
 
 
-def test_a_key_is_done_again_only_by_who_was_told_so_before_the_others_time_was_over() -> None:
+def test_a_second_completion_of_a_key_is_a_violation_only_if_the_keep_times_overlap() -> None:
     # Seed 7421518: the answer to the first took three seconds, and the key was free again after two.
     book = KeyBook()
-    later = Done(token=2, result=b"2", told_ms=2_100, until_ms=4_100)
+    later = Done(token=2, result=b"2", confirmed_ms=2_100, until_ms=4_100)
     book.confirm("key", later)
-    book.confirm("key", Done(token=1, result=b"1", told_ms=3_000, until_ms=2_000))
+    book.confirm("key", Done(token=1, result=b"1", confirmed_ms=3_000, until_ms=2_000))
     assert book.done["key"] == later
     with pytest.raises(Violation, match="done by 2, and done again by 1"):
-        book.confirm("key", Done(token=1, result=b"1", told_ms=3_000, until_ms=2_200))
+        book.confirm("key", Done(token=1, result=b"1", confirmed_ms=3_000, until_ms=2_200))

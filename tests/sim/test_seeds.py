@@ -36,14 +36,14 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
     assert "stale results" not in outcome.summary
 
 
-def test_others_are_fired_ahead_of_a_tenants_backlog() -> None:
+def test_other_jobs_fire_ahead_of_a_tenants_backlog() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(("crashes",)), has_bursts=True, favoured=("_create_burst",))
     assert _count("ahead", simulate(1, settings=settings)) > 0
     # Without bursts, and with what is large as large as it is, nothing ever goes ahead.
     assert _count("ahead", simulate(1, settings=replace(settings, has_bursts=False))) == 0
 
 
-def test_neighbours_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     missed = set()
 
     def expect(owner: object, name: str, counts: Callable[..., object]) -> None:
@@ -69,7 +69,7 @@ def test_neighbours_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPa
     assert not missed
 
 
-def test_some_run_before_their_scheduled_times() -> None:
+def test_jitter_makes_some_jobs_run_before_their_scheduled_times() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(groups=()), client_pause_s=(0.1, 1.0), favoured=("_create_batch",))
     assert _count("early", simulate(1, settings=settings)) > 0
 
@@ -91,7 +91,7 @@ def _count(what: str, outcome: Outcome) -> int:
     return int(found[1])
 
 
-def test_one_seed_is_one_course_of_events() -> None:
+def test_the_same_seed_gives_the_same_events() -> None:
     """In two processes whose hashes of strings differ."""
     command = [sys.executable, "-m", "tests.sim", "--seed", "7", "--minutes", "0.4"]
     outputs = []
@@ -104,12 +104,12 @@ def test_one_seed_is_one_course_of_events() -> None:
     assert outputs[0].startswith("seed 7 ")
 
 
-def test_another_seed_is_another_course_of_events() -> None:
+def test_different_seeds_give_different_events() -> None:
     assert simulate(3, fault_s=5.0).digest != simulate(4, fault_s=5.0).digest
 
 
 def test_several_processes_share_the_seeds() -> None:
     command = [sys.executable, "-m", "tests.sim", "--seeds", "1..3", "--minutes", "0.1", "--jobs", "2", "--quiet"]
-    told = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=True).stdout
-    assert sorted(line.split()[1] for line in told.splitlines()[:-1]) == ["1", "2", "3"]
-    assert told.splitlines()[-1].startswith("3 seeds, 0 violations []")
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=120, check=True).stdout
+    assert sorted(line.split()[1] for line in output.splitlines()[:-1]) == ["1", "2", "3"]
+    assert output.splitlines()[-1].startswith("3 seeds, 0 violations []")

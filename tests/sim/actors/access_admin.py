@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from google.protobuf.message import Message
 
 from raftsched.v1 import access_pb2
-from tests.sim.world.calls import Answer
+from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
 
-class Keeper:
+class AccessAdmin:
     """Acts while `is_open`. Raises Violation if a revoked token comes back."""
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
@@ -29,7 +29,7 @@ class Keeper:
     def _act(self) -> None:
         self.start()
         node = self._rng.choice(self._nodes)
-        if not self.is_open or not node.is_answering or node.damaged:
+        if not self.is_open or not node.is_responsive or node.was_corrupted:
             return
         machine = node.live.engine.machine
         names = sorted(name for name in machine.access.by_name if name.startswith("token-"))
@@ -47,10 +47,10 @@ class Keeper:
             self._call(node, "CreateGrant", request)
 
     def _call(self, node: SimNode, method: str, request: Message) -> None:
-        def answered(answer: Answer) -> None:
-            self._timeline.note(method, node.number, answer.error and answer.error.reason)
-            if method == "RevokeGrant" and answer.response is not None:
-                self._revoked[request.name] = answer.response.index
+        def on_response(result: CallResult) -> None:
+            self._timeline.note(method, node.number, result.error and result.error.reason)
+            if method == "RevokeGrant" and result.response is not None:
+                self._revoked[request.name] = result.response.index
 
         request.request_id = str(self._timeline.now_us)
-        node.serve(method, request, self._timeline.now_s + 3, answered)
+        node.serve(method, request, self._timeline.now_s + 3, on_response)

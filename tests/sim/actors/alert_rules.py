@@ -28,7 +28,7 @@ class AlertRules:
 
     def change_some(self) -> None:
         node = self._rng.choice(self._nodes)
-        if not node.is_answering or node.live.machine.level < levels.LEVEL_2:
+        if not node.is_responsive or node.live.machine.level < levels.LEVEL_2:
             return
         rules = [rule.message for rule in node.live.machine.alerts.rules.values()]
         operations: list[Message] = [put_channel()]
@@ -52,9 +52,9 @@ class AlertRules:
 def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     view = machine.view()
     for job_key, job_row in view.cursor(view.tables.jobs):
-        is_untold = not rule.filled_ms and keys.unpack_id(job_key) not in rule.open
-        watches_turns = rule.message.kind != alert_pb2.ALERT_KIND_RUNS_TOO_LONG
-        if is_untold and watches_turns and _has_lost_its_turn(machine, job_key, until_ms):
+        has_no_alert = not rule.filled_ms and keys.unpack_id(job_key) not in rule.open
+        watches_runs = rule.message.kind != alert_pb2.ALERT_KIND_RUNS_TOO_LONG
+        if has_no_alert and watches_runs and _has_missed_its_run(machine, job_key, until_ms):
             return False
         if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
             continue
@@ -71,7 +71,7 @@ def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     return True
 
 
-def _has_lost_its_turn(machine: Machine, job_key: bytes, until_ms: int) -> bool:
+def _has_missed_its_run(machine: Machine, job_key: bytes, until_ms: int) -> bool:
     """Whether a one-off has never run, and cannot run after upstreams that were all due by then."""
     view = machine.view()
     job = rows.JobRow.unpack(view.get(view.tables.jobs, job_key) or b"")

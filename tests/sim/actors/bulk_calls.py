@@ -28,7 +28,7 @@ class BulkCalls(LifecycleCalls):
             created = await self._call("CreateBulkAction", request)
         except (UnknownName, JobNotFound, NodeTooOld):
             return
-        self._answered(created.index, "bulk actions")
+        self._record_confirmation(created.index, "bulk actions")
         if self._rng.random() < 0.2:
             await self._call("CancelBulkAction", bulk_pb2.CancelBulkActionRequest(id=created.action.id))
         elif self._tries == 1 and (await self._call("CreateBulkAction", request)).action.id != created.action.id:

@@ -63,7 +63,10 @@ class ChangeCalls(BulkCalls):
             )
         )
         if rng.random() < 0.4:
-            method, request = "delete_limit", self._named(limit_pb2.DeleteLimitRequest(scope=scope, name=name))
+            method, request = (
+                "delete_limit",
+                self._with_request_id(limit_pb2.DeleteLimitRequest(scope=scope, name=name)),
+            )
         else:
             limit = limit_pb2.Limit(scope=scope, name=name)
             if rng.random() < 0.6:
@@ -72,23 +75,23 @@ class ChangeCalls(BulkCalls):
                 limit.rate_per_s, limit.burst = rng.choice((10, 30)), rng.randint(1, 10)
             if scope == limit_pb2.LIMIT_SCOPE_TENANT:
                 limit.weight = rng.randint(1, 5)
-            method, request = "put_limit", self._named(limit_pb2.PutLimitRequest(limit=limit))
+            method, request = "put_limit", self._with_request_id(limit_pb2.PutLimitRequest(limit=limit))
         response = await self._call(method, request)
-        self._answered(response.index, "limits")
-        self._may_come_again(method, request)
+        self._record_confirmation(response.index, "limits")
+        self._remember_for_duplicate(method, request)
 
     async def _put_calendar(self, name: str) -> None:
         """With whatever it holds from now on."""
         content = Content.drawn(self._rng, self._cluster_ms())
-        request = self._named(calendar_pb2.PutCalendarRequest(calendar=content.message(name)))
+        request = self._with_request_id(calendar_pb2.PutCalendarRequest(calendar=content.message(name)))
         try:
             response = await self._call("put_calendar", request)
         except CalendarChanged:
             # Several times in a row.
             self._ledger.count("calendars refused")
         else:
-            self._answered(response.index, "calendars")
-            self._may_come_again("put_calendar", request)
+            self._record_confirmation(response.index, "calendars")
+            self._remember_for_duplicate("put_calendar", request)
             self._ledger.calendars.add(name)
 
     async def _put_calendars(self, specs: Iterable[Spec]) -> None:
@@ -107,19 +110,19 @@ class ChangeCalls(BulkCalls):
         if not self._ledger.calendars:
             return
         name = self._rng.choice(sorted(self._ledger.calendars))
-        request = self._named(calendar_pb2.DeleteCalendarRequest(name=name))
+        request = self._with_request_id(calendar_pb2.DeleteCalendarRequest(name=name))
         try:
             response = await self._call("delete_calendar", request)
         except (CalendarNotFound, CalendarInUse, CalendarChanged) as error:
             self._ledger.count(f"calendar deletes refused {type(error).__name__}")
         else:
             self._ledger.calendars.discard(name)
-            self._answered(response.index, "calendar deletes")
-            self._may_come_again("delete_calendar", request)
+            self._record_confirmation(response.index, "calendar deletes")
+            self._remember_for_duplicate("delete_calendar", request)
 
     async def _update(self) -> None:
         """Another priority or payload, other policies, another schedule, or the one that it has already."""
-        record = self._known()
+        record = self._pick_job()
         if record is None:
             return
         job = job_pb2.Job(id=record.job_id)
@@ -129,20 +132,20 @@ class ChangeCalls(BulkCalls):
         await self._put_calendars([spec] if spec is not None else [])
         if spec is not None and spec.every_ms:
             await self._wait_until_due(record, spec.start_ms)
-        request = self._named(job_pb2.UpdateJobRequest(job=job, update_mask=FieldMask(paths=paths)))
+        request = self._with_request_id(job_pb2.UpdateJobRequest(job=job, update_mask=FieldMask(paths=paths)))
         try:
             response = await self._call("update", request)
         except (JobStateForbids, EtagMismatch, InvalidField, NameTaken) as error:
             if isinstance(error, InvalidField):
-                check_came_late(error)
+                check_became_invalid(error)
             if isinstance(error, NameTaken) and not record.name:
                 raise Violation(f"{record.key} has no name that another could have taken") from error
             self._ledger.count(f"updates refused {type(error).__name__}")
         except JobNotFound:
             self._check_deleted(record)
         else:
-            self._answered(response.index, f"updates of {paths[0]}")
-            self._may_come_again("update", request, record)
+            self._record_confirmation(response.index, f"updates of {paths[0]}")
+            self._remember_for_duplicate("update", request, record)
             eras = self._ledger.history.eras.get(record.job_id, [])
             known = [record.spec, *(era.spec for era in eras)]
             if spec is not None and not any(one is not None and spec.has_times_of(one) for one in known):
@@ -168,7 +171,7 @@ class ChangeCalls(BulkCalls):
         if can_change and kind < (0.55 if is_early else 0.35):
             now_ms, spec = self._cluster_ms(), (record.spec, *record.later_specs)[-1]
             if spec is not None and spec.every_ms and (is_early or rng.random() < 0.4):
-                spec = spec.drawn_meeting(rng, now_ms)
+                spec = spec.drawn_with_same_next_tick(rng, now_ms)
             elif rng.random() < 0.3:
                 return [set_schedule(record, job)]
             else:
@@ -201,7 +204,7 @@ class ChangeCalls(BulkCalls):
         record = self._rng.choice(records[-10:])
         due_ms = self._cluster_ms() + self._rng.randint(0, 20_000)
         record.earliest_ms = min(record.earliest_ms or record.due_ms, due_ms)
-        request = self._named(job_pb2.RescheduleJobRequest(id=record.job_id))
+        request = self._with_request_id(job_pb2.RescheduleJobRequest(id=record.job_id))
         request.run_at.FromMilliseconds(due_ms)
         try:
             response = await self._call("reschedule", request)
@@ -210,8 +213,8 @@ class ChangeCalls(BulkCalls):
         except JobNotFound:
             self._check_deleted(record)
         else:
-            self._answered(response.index, "reschedules")
-            self._may_come_again("reschedule", request, record)
+            self._record_confirmation(response.index, "reschedules")
+            self._remember_for_duplicate("reschedule", request, record)
 
     async def _backfill(self) -> None:
         """Of the last minutes, as far as the schedule has left them behind."""
@@ -235,32 +238,32 @@ class ChangeCalls(BulkCalls):
         except JobNotFound:
             self._check_deleted(record)
         else:
-            self._answered(response.index, "backfills")
-            self._may_come_again("backfill", request, record, response.backfill.id)
+            self._record_confirmation(response.index, "backfills")
+            self._remember_for_duplicate("backfill", request, record, response.backfill.id)
 
     async def _cancel_backfill(self) -> None:
         """One of those that were asked for lately; most have ended."""
-        begun = [one for one in self._answers if one.method == "backfill"]
+        begun = [one for one in self._recent_requests if one.method == "backfill"]
         if not begun:
             return
         one = self._rng.choice(begun)
         assert one.record is not None
-        request = self._named(backfill_pb2.CancelBackfillRequest(id=one.started))
+        request = self._with_request_id(backfill_pb2.CancelBackfillRequest(id=one.started))
         try:
             response = await self._call("cancel_backfill", request)
         except BackfillNotFound:
             self._check_deleted(one.record)
         else:
-            self._answered(response.index, "backfill cancels")
-            self._may_come_again("cancel_backfill", request, one.record)
+            self._record_confirmation(response.index, "backfill cancels")
+            self._remember_for_duplicate("cancel_backfill", request, one.record)
 
     async def _delete(self) -> None:
         """Not of a workflow: what depends on others is judged by them."""
-        record = self._known()
+        record = self._pick_job()
         if record is None or record.is_node or self._rng.random() < 0.5:
             return
         record.is_delete_asked = True
-        request = self._named(job_pb2.DeleteJobRequest(id=record.job_id))
+        request = self._with_request_id(job_pb2.DeleteJobRequest(id=record.job_id))
         try:
             response = await self._call("delete", request)
         except JobStateForbids:
@@ -269,11 +272,11 @@ class ChangeCalls(BulkCalls):
             self._check_deleted(record)
         else:
             record.is_deleted = True
-            self._answered(response.index, "deletes")
-            self._may_come_again("delete", request, record)
+            self._record_confirmation(response.index, "deletes")
+            self._remember_for_duplicate("delete", request, record)
 
 
-def check_came_late(error: InvalidField) -> None:
+def check_became_invalid(error: InvalidField) -> None:
     """Whether a calendar was deleted meanwhile, or the schedule's end has come: all else that simulated clients ask for
     is valid."""
     if "calendars[" not in error.field and not error.field.endswith("end"):
@@ -288,7 +291,7 @@ def set_schedule(record: JobRecord, job: job_pb2.Job) -> str:
     return "run_at"
 
 
-def draw_series(record: JobRecord, rng: random.Random) -> None:
+def draw_dependent_settings(record: JobRecord, rng: random.Random) -> None:
     """For a job that waits for others: some of those that run for each of their ticks have settings for that."""
     if record.follows_ticks and rng.random() < 0.5:
         record.overlap = draw_overlap(record.settings, rng)

@@ -24,7 +24,7 @@ from raftsched.model.errors import (
 )
 from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.actors.blocks import BLOCK, BLOCK_EVERY_S, MOST_BLOCKS
-from tests.sim.actors.change_calls import ChangeCalls, check_came_late, draw_policies, draw_series
+from tests.sim.actors.change_calls import ChangeCalls, check_became_invalid, draw_dependent_settings, draw_policies
 from tests.sim.actors.create_requests import creation, draw_namespace, draw_settings
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.specs import Spec
@@ -32,7 +32,7 @@ from tests.sim.checks.dependencies import RULES
 from tests.sim.checks.ledger import JobRecord, Ledger
 from tests.sim.checks.searches import page_through
 from tests.sim.faults.backlogs import BURST, BURST_EVERY_S, MOST_BURSTS, OTHERS, TENANT
-from tests.sim.world.calls import Answer
+from tests.sim.world.calls import CallResult
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Network
 from tests.sim.world.node import SimNode
@@ -50,7 +50,7 @@ MOST_RECURRING = 14
 NAMES = tuple(f"name-{number}" for number in range(6))
 
 
-class NoAnswer(Exception):
+class NoResponse(Exception):
     """The node, or the way to it, failed meanwhile: nobody knows what became of the call."""
 
 
@@ -85,7 +85,7 @@ class SimClient(ChangeCalls):
         self._cluster_ms = cluster_ms
         self._requests = 0
         self._tries = 0
-        self._answers = []
+        self._recent_requests = []
 
     def start(self) -> None:
         self._loop.create_task(self._run())
@@ -98,7 +98,7 @@ class SimClient(ChangeCalls):
             (self._create_dependent, 2),
             (self._create_burst, 2),
             (self._repeat, 1),
-            (self._contradict, 1),
+            (self._reuse_request_id, 1),
             (self._cancel, 3),
             (self._replay, 2),
             (self._act_in_bulk, 1),
@@ -125,7 +125,7 @@ class SimClient(ChangeCalls):
             await asyncio.sleep(self._rng.uniform(*self.pause_s))
             try:
                 await self._rng.choice(choices)()
-            except NoAnswer:
+            except NoResponse:
                 self._ledger.count("calls given up")
         self.has_ended = True
 
@@ -162,7 +162,7 @@ class SimClient(ChangeCalls):
             record = self._record(depends=True)
             record.upstreams = [one.key for one in rng.sample(records, rng.randint(1, min(3, len(records))))]
             record.rule, record.follows_ticks = rng.choice(RULES), roots[0].is_recurring
-            draw_series(record, rng)
+            draw_dependent_settings(record, rng)
             records = [*records, record]
         for record in records:
             record.is_node = True
@@ -186,7 +186,7 @@ class SimClient(ChangeCalls):
         record.upstream_ids = [one.job_id for one in chosen]
         record.rule = rng.choice(RULES)
         record.follows_ticks = any(one.is_recurring or one.follows_ticks for one in chosen)
-        draw_series(record, rng)
+        draw_dependent_settings(record, rng)
         await self._submit_creation([record])
 
     def _is_any_gone(self, upstreams: list[str]) -> bool:
@@ -259,7 +259,7 @@ class SimClient(ChangeCalls):
             raise Violation(f"the jobs of request {records[0].request_id} were created and are not there")
         self._ledger.count("creates of what is removed")
 
-    async def _contradict(self) -> None:
+    async def _reuse_request_id(self) -> None:
         """Another request under the same key."""
         records = self._confirmed_request()
         if not records:
@@ -283,7 +283,7 @@ class SimClient(ChangeCalls):
         record = self._rng.choice(records[-60:])
         if record.cancel_asked_ms is None:
             record.cancel_asked_ms = self._cluster_ms()
-        request = self._named(job_pb2.CancelJobRequest(id=record.job_id))
+        request = self._with_request_id(job_pb2.CancelJobRequest(id=record.job_id))
         try:
             response = await self._call("cancel", request)
         except (JobRunning, JobFinished):
@@ -294,8 +294,8 @@ class SimClient(ChangeCalls):
             return
         if response.job.state != job_pb2.JOB_STATE_CANCELLED:
             raise Violation(f"job {record.job_id} is {response.job.state} after its cancel was confirmed")
-        self._answered(response.index, "cancels")
-        self._may_come_again("cancel", request, record)
+        self._record_confirmation(response.index, "cancels")
+        self._remember_for_duplicate("cancel", request, record)
         if record.cancel_confirmed_ms is None:
             record.cancel_confirmed_ms = self._cluster_ms()
 
@@ -393,7 +393,7 @@ class SimClient(ChangeCalls):
             response = await self._call(*creation(records))
         except (NameTaken, InvalidField) as error:
             if isinstance(error, InvalidField):
-                check_came_late(error)
+                check_became_invalid(error)
             if self._tries == 1:
                 # Otherwise an earlier try may be on its way, and find the name free again.
                 for record in records:
@@ -437,30 +437,30 @@ class SimClient(ChangeCalls):
         for self._tries in range(1, MOST_TRIES + 1):
             try:
                 return await self._try(method, request, self._rng.choice(self._nodes))
-            except (NoAnswer, OutcomeUnknown, NoQuorum, ReadTimeout):
+            except (NoResponse, OutcomeUnknown, NoQuorum, ReadTimeout):
                 await asyncio.sleep(self._rng.uniform(0.05, 1.0))
             except RaftschedError as error:
                 if error.code.name not in ("UNAVAILABLE", "RESOURCE_EXHAUSTED"):
                     raise
                 await asyncio.sleep(self._rng.uniform(0.05, 1.0))
-        raise NoAnswer
+        raise NoResponse
 
     async def _try(self, method: str, request: Message, node: SimNode) -> Any:
-        """One call to one node. Raises its error, or NoAnswer."""
-        answered: asyncio.Future[Answer] = self._loop.create_future()
+        """One call to one node. Raises its error, or NoResponse."""
+        pending: asyncio.Future[CallResult] = self._loop.create_future()
         if not self._network.can_reach(self.number, node.number) or not node.is_up:
             await asyncio.sleep(0.01)
-            raise NoAnswer
+            raise NoResponse
         deadline_s = self._loop.time() + CALL_TIMEOUT_S
         life = node.lives
         data = request.SerializeToString()
         request_type = type(request)
 
-        def deliver(answer: Answer) -> None:
-            if not answered.done():
-                answered.set_result(answer)
+        def deliver(answer: CallResult) -> None:
+            if not pending.done():
+                pending.set_result(answer)
 
-        def answer(found: Answer) -> None:
+        def answer(found: CallResult) -> None:
             if (node.number, self.number) not in self._network.cuts:
                 delay_us = self._network.delay_us(node.number, self.number)
                 self._timeline.after(delay_us, lambda: deliver(found))
@@ -472,11 +472,11 @@ class SimClient(ChangeCalls):
         self._timeline.after(self._network.delay_us(self.number, node.number), arrive)
         try:
             async with asyncio.timeout(CALL_TIMEOUT_S):
-                found = await answered
+                found = await pending
         except TimeoutError:
-            raise NoAnswer from None
+            raise NoResponse from None
         if found.error is not None:
             raise found.error
         if found.response is None:
-            raise NoAnswer
+            raise NoResponse
         return found.response

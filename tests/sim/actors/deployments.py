@@ -11,7 +11,7 @@ from raftsched.model.errors import JobNotFound, JobStateForbids, NodeTooOld, Ove
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
-from tests.sim.actors.client import REPEATS_WITHIN_MS, NoAnswer, SimClient
+from tests.sim.actors.client import REPEATS_WITHIN_MS, NoResponse, SimClient
 from tests.sim.checks.final_checks import StateView
 from tests.sim.checks.ledger import Ledger
 from tests.sim.world.timeline import Violation
@@ -31,7 +31,7 @@ class Deployer(SimClient):
             self._deploy,
             self._operate,
             self._operate,
-            self._hold,
+            self._pause_permanently,
             self._cancel_by_name,
             self._deploy_other,
         )
@@ -39,14 +39,16 @@ class Deployer(SimClient):
             await asyncio.sleep(self._rng.uniform(0.1, 3.0))
             try:
                 await self._rng.choice(choices)()
-            except (NoAnswer, NodeTooOld, WorkflowNotFound) as error:
+            except (NoResponse, NodeTooOld, WorkflowNotFound) as error:
                 self._ledger.count(type(error).__name__)
         self.has_ended = True
 
     async def _deploy(self) -> None:
-        answer = await self._call("Apply", self._named(drawn_application(self._rng)))
-        for result in answer.results:
-            self._answered(answer.index, apply_pb2.EnsureOutcome.Name(result.outcome).removeprefix("ENSURE_OUTCOME_"))
+        response = await self._call("Apply", self._with_request_id(drawn_application(self._rng)))
+        for result in response.results:
+            self._record_confirmation(
+                response.index, apply_pb2.EnsureOutcome.Name(result.outcome).removeprefix("ENSURE_OUTCOME_")
+            )
             if result.name == "foreign":
                 raise Violation("an application has pruned the job of another")
 
@@ -57,7 +59,7 @@ class Deployer(SimClient):
     async def _cancel_by_name(self) -> None:
         """Sends the same cancel again after the name has passed to a new job."""
         passing = job("passing", name="passing", cron={"expression": "0 0 29 2 *"})
-        cancel = self._named(job_pb2.CancelJobRequest(name=job_pb2.JobName(name="passing")))
+        cancel = self._with_request_id(job_pb2.CancelJobRequest(name=job_pb2.JobName(name="passing")))
         began_ms, cancelled = self._cluster_ms(), set()
         for _ in range(2):
             await self._call("Apply", apply_pb2.ApplyRequest(jobs=[passing]))
@@ -67,7 +69,7 @@ class Deployer(SimClient):
         if cancel.request_id and len(cancelled) > 1 and self._cluster_ms() - began_ms < REPEATS_WITHIN_MS:
             raise Violation(f"one request has cancelled the jobs {sorted(cancelled)}")
 
-    async def _hold(self) -> None:
+    async def _pause_permanently(self) -> None:
         if "held" not in self._ledger.calls:
             await self._act("Pause", "held")
             self._ledger.count("held")
@@ -80,10 +82,10 @@ class Deployer(SimClient):
 
     async def _act(self, action: str, name: str) -> None:
         request = getattr(workflow_pb2, f"{action}WorkflowRequest")(name=job_pb2.JobName(name=name))
-        self._answered((await self._call(f"{action}Workflow", self._named(request))).index, action)
+        self._record_confirmation((await self._call(f"{action}Workflow", self._with_request_id(request))).index, action)
 
 
-def judge(ledger: Ledger, view: StateView, until_ms: int) -> str:
+def check_deployments(ledger: Ledger, view: StateView, until_ms: int) -> str:
     """Follows each name through all jobs that have had it. Raises Violation."""
     archive = ledger.archive
     jobs = view.jobs()

@@ -7,10 +7,10 @@ from google.protobuf.message import Message
 
 from raftsched.model.errors import ExecutionNotFound, KeyNotOwned, LeaseOver, NoResult, RaftschedError
 from raftsched.v1 import dedup_pb2, execution_pb2, job_pb2
-from tests.sim.actors.worker_state import Held
+from tests.sim.actors.worker_state import LeasedExecution
 from tests.sim.checks.dedup_watch import Done
 from tests.sim.checks.ledger import Ledger
-from tests.sim.world.calls import Answer
+from tests.sim.world.calls import CallResult
 from tests.sim.world.network import Network
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US, Timeline, Violation
@@ -20,7 +20,7 @@ SHARED_KEYS = 2
 KEEP_MS = (2_000, 60_000)
 
 
-class Asking:
+class HandlerCalls:
     """Of one worker. `guard()` gives what runs a call while the worker lives on, and is not stalled."""
 
     def __init__(
@@ -48,75 +48,79 @@ class Asking:
         run = self._guard()
         self._timeline.after(delay_us, lambda: run(call))
 
-    def _call(self, method: str, request: Message, then: Callable[[Answer], None]) -> None:
+    def _call(self, method: str, request: Message, then: Callable[[CallResult], None]) -> None:
         """Asks any node; without an answer in time, `then` gets an empty one. Nobody is told in another life."""
         number, node, run = self._number, self._rng.choice(self._nodes), self._guard()
         waiting = [then]
 
-        def answered(found: Answer) -> None:
+        def on_response(found: CallResult) -> None:
             run(lambda: waiting.pop()(found) if waiting else None)
 
-        def back(found: Answer) -> None:
+        def back(found: CallResult) -> None:
             if self._network.can_reach(node.number, number):
-                self._timeline.after(self._network.delay_us(node.number, number), lambda: answered(found))
+                self._timeline.after(self._network.delay_us(node.number, number), lambda: on_response(found))
 
         def arrive() -> None:
-            if node.is_answering:
+            if node.is_responsive:
                 node.serve(method, request, node.loop.time() + CALL_TIMEOUT_US / SECOND_US, back)
 
         if self._network.can_reach(number, node.number):
             self._timeline.after(self._network.delay_us(number, node.number), arrive)
-        self._timeline.after(CALL_TIMEOUT_US, lambda: answered(Answer()))
+        self._timeline.after(CALL_TIMEOUT_US, lambda: on_response(CallResult()))
 
     # --- keys -------------------------------------------------------------------------------------------------------
 
-    def do_once(self, held: Held, then: Callable[[bool], None]) -> None:
+    def do_once(self, leased: LeasedExecution, then: Callable[[bool], None]) -> None:
         """Claims a key, does what takes a moment, and completes it. `then(whether it is done)`."""
         rng = self._rng
-        key = f"{held.key}/{held.scheduled_for_ms}" if rng.random() < 0.5 else f"shared-{rng.randrange(SHARED_KEYS)}"
+        key = (
+            f"{leased.key}/{leased.scheduled_for_ms}" if rng.random() < 0.5 else f"shared-{rng.randrange(SHARED_KEYS)}"
+        )
         # Each namespace has keys of its own.
-        key += self._ledger.jobs[held.key].settings.namespace
+        key += self._ledger.jobs[leased.key].settings.namespace
         keep_ms = rng.choice(KEEP_MS)
         known = self._ledger.keys.done.get(key)
-        request = dedup_pb2.ClaimRequest(key=key, token=held.token, execution_id=held.execution)
+        request = dedup_pb2.ClaimRequest(key=key, token=leased.token, execution_id=leased.execution)
         request.keep.FromMilliseconds(keep_ms)
 
-        def answered(found: Answer) -> None:
+        def on_response(found: CallResult) -> None:
             if found.response is None:
                 if found.error is not None:
                     self._refused(found.error, LeaseOver)
                 then(False)
                 return
-            self._check_claim(known, held, key, found.response)
+            self._check_claim(known, leased, key, found.response)
             if found.response.claimed:
                 takes_us = rng.randint(MILLISECOND_US, 2 * SECOND_US)
-                self._soon(takes_us, lambda: self._complete(held, key, keep_ms, then))
+                self._soon(takes_us, lambda: self._complete(leased, key, keep_ms, then))
             else:
                 self._ledger.count("keys done before" if found.response.completed else "keys of others")
                 then(found.response.completed)
 
-        self._call("claim", request, answered)
+        self._call("claim", request, on_response)
 
-    def _check_claim(self, known: Done | None, held: Held, key: str, response: dedup_pb2.ClaimResponse) -> None:
+    def _check_claim(
+        self, known: Done | None, leased: LeasedExecution, key: str, response: dedup_pb2.ClaimResponse
+    ) -> None:
         if known is None or known.until_ms <= self._cluster_ms():
             return
         if response.claimed or not response.completed or response.result != known.result:
-            raise Violation(f"key {key} was done by {known.token}, and {held.token} was told {response}")
+            raise Violation(f"key {key} was done by {known.token}, and {leased.token} was told {response}")
 
-    def _complete(self, held: Held, key: str, keep_ms: int, then: Callable[[bool], None]) -> None:
-        result = f"{key} by {held.token}".encode()
+    def _complete(self, leased: LeasedExecution, key: str, keep_ms: int, then: Callable[[bool], None]) -> None:
+        result = f"{key} by {leased.token}".encode()
         until_ms = self._cluster_ms() + keep_ms
 
-        def answered(found: Answer) -> None:
+        def on_response(found: CallResult) -> None:
             if found.response is not None:
                 self._ledger.count("keys done")
-                self._ledger.keys.confirm(key, Done(held.token, result, self._cluster_ms(), until_ms))
+                self._ledger.keys.confirm(key, Done(leased.token, result, self._cluster_ms(), until_ms))
             elif found.error is not None:
                 self._refused(found.error, KeyNotOwned)
             then(found.response is not None)
 
-        request = dedup_pb2.CompleteRequest(key=key, token=held.token, result=result)
-        self._call("complete", request, answered)
+        request = dedup_pb2.CompleteRequest(key=key, token=leased.token, result=result)
+        self._call("complete", request, on_response)
 
     def _refused(self, error: RaftschedError, expected: type[RaftschedError]) -> None:
         if isinstance(error, expected):
@@ -126,16 +130,16 @@ class Asking:
 
     # --- results ----------------------------------------------------------------------------------------------------
 
-    def read_upstream(self, held: Held) -> None:
+    def read_upstream(self, leased: LeasedExecution) -> None:
         """The result of one that ran before it, which must be what that one returned."""
-        execution = self._rng.choice(held.upstreams)
+        execution = self._rng.choice(leased.upstreams)
         request = execution_pb2.GetResultRequest(execution_id=execution, read=job_pb2.ReadOptions(linearizable=True))
 
-        def answered(found: Answer) -> None:
+        def on_response(found: CallResult) -> None:
             if isinstance(found.error, ExecutionNotFound):
                 is_deleted = any(record.is_delete_asked for record in self._ledger.jobs.values())
                 if execution not in self._ledger.archive.executions and not is_deleted:
-                    raise Violation(f"execution {execution}, upstream of {held.execution}, is not there")
+                    raise Violation(f"execution {execution}, upstream of {leased.execution}, is not there")
             elif isinstance(found.error, NoResult):
                 self._ledger.count("upstreams without a result")
             elif found.response is not None:
@@ -145,7 +149,7 @@ class Asking:
                     raise Violation(f"execution {execution} has the result {result!r}")
                 self._ledger.results_read[execution] = result
 
-        self._call("result", request, answered)
+        self._call("result", request, on_response)
 
 
 def result_of(execution: int, token: int) -> str:

@@ -2,7 +2,7 @@
 
 import random
 
-from tests.sim.actors.worker_state import Held, Result
+from tests.sim.actors.worker_state import LeasedExecution, Result
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
 HANDLERS = (
@@ -52,12 +52,12 @@ def max_attempts(handler: str) -> int:
     return 6 if handler in ("flaky", *UNSURE) else 3
 
 
-def outcome(held: Held, rng: random.Random, *, ended_ms: int, cluster_ms: int) -> Result:
+def outcome(leased: LeasedExecution, rng: random.Random, *, ended_ms: int, cluster_ms: int) -> Result:
     """How a run that was let go on to its end ends."""
-    handler, spread = held.handler, len(held.key)
-    fails = handler in FAILING or (handler == "flaky" and held.attempt <= spread % 3)
-    fails = fails or (handler == ONCE and not held.is_done) or (handler == MOODY and held.execution % 2 == 0)
-    result = Result(held, not fails, ended_ms, cluster_ms)
+    handler, spread = leased.handler, len(leased.key)
+    fails = handler in FAILING or (handler == "flaky" and leased.attempt <= spread % 3)
+    fails = fails or (handler == ONCE and not leased.is_done) or (handler == MOODY and leased.execution % 2 == 0)
+    result = Result(leased, not fails, ended_ms, cluster_ms)
     if handler == "snoozing" and rng.random() < 0.5:
         result.succeeded, result.snoozes = False, True
         result.retry_after_ms = rng.randint(1, LONGEST_DELAY_MS)

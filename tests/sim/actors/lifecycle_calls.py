@@ -34,7 +34,7 @@ LATE_WITHIN_MS = 30_000
 
 
 @dataclass(frozen=True, slots=True)
-class Answered:
+class ConfirmedRequest:
     """A request that was confirmed, and what it was answered with that a copy must be answered with too."""
 
     method: str
@@ -48,7 +48,7 @@ class Answered:
     started: int = 0
 
     @property
-    def is_told(self) -> bool:
+    def is_predictable(self) -> bool:
         """Whether a copy is told the same, or as much as can be told."""
         return self.method == "delete" or self.record is None or not self.record.is_delete_asked
 
@@ -65,35 +65,39 @@ class LifecycleCalls:
     # How often the last call was tried.
     _tries: int
     # What a copy of may still be on its way, newest last.
-    _answers: list[Answered]
+    _recent_requests: list[ConfirmedRequest]
 
     async def _call(self, method: str, request: Message) -> Any:
         raise NotImplementedError
 
-    def _answered(self, index: int, what: str) -> None:
+    def _record_confirmation(self, index: int, what: str) -> None:
         """A change was confirmed at that index."""
         self._ledger.count(what)
         self._ledger.response_index = max(self._ledger.response_index, index)
 
-    def _named(self, request: Any) -> Any:
+    def _with_request_id(self, request: Any) -> Any:
         """The request, most often with an id, so that copies of it may come late."""
         if self._rng.random() < 0.7:
             self._requests += 1
             request.request_id = f"{self.number}-o{self._requests}"
         return request
 
-    def _may_come_again(self, method: str, request: Any, record: JobRecord | None = None, started: int = 0) -> None:
+    def _remember_for_duplicate(
+        self, method: str, request: Any, record: JobRecord | None = None, started: int = 0
+    ) -> None:
         """It was confirmed."""
         if request.request_id:
-            self._answers.append(Answered(method, request, self._cluster_ms(), self._loop.time(), record, started))
-            del self._answers[:-20]
+            self._recent_requests.append(
+                ConfirmedRequest(method, request, self._cluster_ms(), self._loop.time(), record, started)
+            )
+            del self._recent_requests[:-20]
 
     async def _send_late_copy(self) -> None:
         """Of something that was carried out, whatever has happened since: it changes nothing, which History sees."""
-        answers = [one for one in self._answers if self._age_ms(one) < LATE_WITHIN_MS and one.is_told]
-        if not answers:
+        candidates = [one for one in self._recent_requests if self._age_ms(one) < LATE_WITHIN_MS and one.is_predictable]
+        if not candidates:
             return
-        one = self._rng.choice(answers)
+        one = self._rng.choice(candidates)
         try:
             response = await self._call(one.method, one.request)
         except RaftschedError as error:
@@ -101,15 +105,15 @@ class LifecycleCalls:
             return
         self._ledger.count("late copies" if one.record is not None else "late copies beside jobs")
         started = {"trigger": "execution_id", "backfill": "backfill"}.get(one.method)
-        told = getattr(response, started) if started is not None else 0
-        if one.started != (told.id if one.method == "backfill" else told):
-            raise Violation(f"a late copy of {one.method} {one.started} was answered with {told}")
+        returned = getattr(response, started) if started is not None else 0
+        if one.started != (returned.id if one.method == "backfill" else returned):
+            raise Violation(f"a late copy of {one.method} {one.started} was answered with {returned}")
 
-    def _age_ms(self, one: Answered | JobRecord) -> int:
+    def _age_ms(self, one: ConfirmedRequest | JobRecord) -> int:
         """The cluster's clock stands still while there is no leader, and is set right by the next one."""
         return max(self._cluster_ms() - one.asked_ms, round((self._loop.time() - one.asked_s) * 1_000))
 
-    def _check_refused_copy(self, one: Answered, error: RaftschedError) -> None:
+    def _check_refused_copy(self, one: ConfirmedRequest, error: RaftschedError) -> None:
         """It was carried out and may not be refused, unless what it was about is gone."""
         if isinstance(error, JobNotFound | BackfillNotFound) and one.record is not None and one.method != "delete":
             self._check_deleted(one.record)
@@ -119,7 +123,7 @@ class LifecycleCalls:
             raise Violation(f"a late copy of {one.method} {one.request.request_id} was refused: {error}") from error
         # Otherwise the clock has jumped, and the id may be forgotten.
 
-    def _known(self) -> JobRecord | None:
+    def _pick_job(self) -> JobRecord | None:
         """One of the jobs that were confirmed lately; a recurring one more often than not."""
         records = [one for one in self._ledger.jobs.values() if one.job_id and not one.is_delete_asked]
         recurring = [record for record in records if record.is_recurring and record.cancel_asked_ms is None]
@@ -133,11 +137,11 @@ class LifecycleCalls:
             raise Violation(f"job {record.job_id} was confirmed and is not there")
 
     async def _pause(self) -> None:
-        record = self._known()
+        record = self._pick_job()
         if record is None:
             return
         record.is_pause_asked = True
-        request = self._named(job_pb2.PauseJobRequest(id=record.job_id, note="for a while"))
+        request = self._with_request_id(job_pb2.PauseJobRequest(id=record.job_id, note="for a while"))
         try:
             response = await self._call("pause", request)
         except JobStateForbids:
@@ -146,15 +150,15 @@ class LifecycleCalls:
         except JobNotFound:
             self._check_deleted(record)
             return
-        self._answered(response.index, "pauses")
-        self._may_come_again("pause", request, record)
+        self._record_confirmation(response.index, "pauses")
+        self._remember_for_duplicate("pause", request, record)
 
     async def _resume(self) -> None:
         records = [record for record in self._ledger.jobs.values() if record.job_id and record.is_pause_asked]
         if not records:
             return
         record = self._rng.choice(records)
-        request = self._named(job_pb2.ResumeJobRequest(id=record.job_id))
+        request = self._with_request_id(job_pb2.ResumeJobRequest(id=record.job_id))
         try:
             response = await self._call("resume", request)
         except JobStateForbids:
@@ -162,12 +166,12 @@ class LifecycleCalls:
         except JobNotFound:
             self._check_deleted(record)
         else:
-            self._answered(response.index, "resumes")
-            self._may_come_again("resume", request, record)
+            self._record_confirmation(response.index, "resumes")
+            self._remember_for_duplicate("resume", request, record)
 
     async def _trigger(self) -> None:
         """A run now; some of them with a payload of their own, some asked for twice."""
-        record = self._known()
+        record = self._pick_job()
         if record is None:
             return
         self._requests += 1
@@ -189,11 +193,11 @@ class LifecycleCalls:
         except JobNotFound:
             self._check_deleted(record)
             return
-        self._answered(response.index, "triggers")
+        self._record_confirmation(response.index, "triggers")
         trigger.is_confirmed = True
         trigger.execution, trigger.skipped = response.execution_id, response.skipped
         trigger.scheduled_for_ms = response.scheduled_for.ToMilliseconds()
-        self._may_come_again("trigger", request, record, response.execution_id)
+        self._remember_for_duplicate("trigger", request, record, response.execution_id)
         if self._rng.random() < 0.2 and not record.is_delete_asked:
             try:
                 again = await self._call("trigger", request)
@@ -209,7 +213,7 @@ class LifecycleCalls:
             return
         execution, _ = self._rng.choice(failed)
         self._ledger.retries_asked.add(execution)
-        request = self._named(execution_pb2.RetryExecutionRequest(id=execution))
+        request = self._with_request_id(execution_pb2.RetryExecutionRequest(id=execution))
         try:
             response = await self._call("retry_execution", request)
         except (NoRetryWaiting, NodeTooOld):
@@ -218,8 +222,8 @@ class LifecycleCalls:
         except ExecutionNotFound:
             self._check_removed_execution(execution)
             return
-        self._answered(response.index, "retries brought forward")
-        self._may_come_again("retry_execution", request)
+        self._record_confirmation(response.index, "retries brought forward")
+        self._remember_for_duplicate("retry_execution", request)
 
     async def _cancel_execution(self) -> None:
         """One that has begun lately, so that some of them are under way."""
@@ -228,7 +232,7 @@ class LifecycleCalls:
             return
         execution = self._rng.choice(begun)
         self._ledger.cancels_asked.add(execution)
-        request = self._named(execution_pb2.CancelExecutionRequest(id=execution))
+        request = self._with_request_id(execution_pb2.CancelExecutionRequest(id=execution))
         try:
             response = await self._call("cancel_execution", request)
         except ExecutionFinished:
@@ -237,8 +241,8 @@ class LifecycleCalls:
         except ExecutionNotFound:
             self._check_removed_execution(execution)
             return
-        self._answered(response.index, "execution cancels")
-        self._may_come_again("cancel_execution", request)
+        self._record_confirmation(response.index, "execution cancels")
+        self._remember_for_duplicate("cancel_execution", request)
         state = response.execution.state
         if state not in _OVER and not response.execution.cancel_requested:
             raise Violation(f"execution {execution} is {state} after its cancel was confirmed")

@@ -12,7 +12,7 @@ from raftsched.v1 import access_pb2
 from tests.sim.actors.create_requests import SHOP
 from tests.sim.actors.service_worker import ServiceWorker
 from tests.sim.actors.worker import SimWorker
-from tests.sim.world.calls import Answer
+from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline
 
@@ -27,7 +27,7 @@ def slow_moves() -> AbstractContextManager[object]:
     return mock.patch.object(namespace_lanes, "move_some", lambda context, limit: move_some(context, min(limit, 1)))
 
 
-class Teams:
+class NamespaceAdmin:
     """Every namespace keeps a worker with all handlers. A token, WORKER@NAMESPACE, is also its worker's name."""
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
@@ -57,15 +57,15 @@ class Teams:
         if worker.token:
             return
         self._timeline.after(_ASK_AGAIN_US, partial(self._ask, worker, token))
-        if (node := self._rng.choice(self._nodes)).is_answering:
+        if (node := self._rng.choice(self._nodes)).is_responsive:
             name, _, namespace = token.partition("@")
             grant = access_pb2.Grant(name=name, role=access_pb2.ROLE_WORKER, namespace=namespace)
             hashed = grants.token_hash(token).hex()
             request = access_pb2.CreateGrantRequest(grant=grant, token_sha256=hashed, request_id=name)
             node.serve("CreateGrant", request, node.loop.time() + 3, partial(self._hand_over, worker, token))
 
-    def _hand_over(self, worker: SimWorker, token: str, answer: Answer) -> None:
-        if answer.response is None or worker.token:
+    def _hand_over(self, worker: SimWorker, token: str, result: CallResult) -> None:
+        if result.response is None or worker.token:
             return
         self._timeline.note("gets a token", worker.number, token)
         worker.token = token

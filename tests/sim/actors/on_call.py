@@ -18,12 +18,12 @@ from raftsched.state.queries.jobs import get_job
 from raftsched.state.rules.due_index import due
 from raftsched.store import keys
 from raftsched.v1 import explain_pb2, job_pb2, queue_pb2
-from tests.sim.world.calls import Answer
+from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
 QUEUE = "default"
-_JOBS_PER_LOOK = 4
+_JOBS_PER_CHECK = 4
 _REASON_OF_JOB = {
     job_pb2.JOB_STATE_PAUSED: "JOB_PAUSED",
     job_pb2.JOB_STATE_COMPLETED: "COMPLETED",
@@ -47,7 +47,7 @@ class OnCall:
     def _act(self) -> None:
         self.start()
         node, request_id = self._rng.choice(self._nodes), str(self._timeline.now_us)
-        if not node.is_answering or node.damaged:
+        if not node.is_responsive or node.was_corrupted:
             return
         self._call(node, "Explain", explain_pb2.ExplainRequest(queue=QUEUE))
         if node.live.engine.machine.queues.pauses:
@@ -56,12 +56,12 @@ class OnCall:
             self._call(node, "PauseQueue", queue_pb2.PauseQueueRequest(name=QUEUE, request_id=request_id))
 
     def _call(self, node: SimNode, method: str, request: Message) -> None:
-        def answered(answer: Answer) -> None:
-            self._timeline.note(method, node.number, answer.error and answer.error.reason, show=method != "Explain")
+        def on_response(result: CallResult) -> None:
+            self._timeline.note(method, node.number, result.error and result.error.reason, show=method != "Explain")
 
-        node.serve(method, request, self._timeline.now_s + 3, answered)
+        node.serve(method, request, self._timeline.now_s + 3, on_response)
 
-    def look(self, machine: Machine) -> None:
+    def check(self, machine: Machine) -> None:
         """Compares one node's backlog and explanations with its rows."""
         view, now_ms = machine.view(), machine.now_ms
         overdue = sum(
@@ -69,23 +69,23 @@ class OnCall:
         )
         if count_load(view, now_ms, 1).overdue != overdue:
             raise Violation(f"the load does not show the {overdue} that are overdue")
-        scene = ExplainContext(view, machine, now_ms, "UTC")
-        if (reason_of(explain_queue(scene, QUEUE)[0]) == "QUEUE_PAUSED") != bool(
+        context = ExplainContext(view, machine, now_ms, "UTC")
+        if (reason_of(explain_queue(context, QUEUE)[0]) == "QUEUE_PAUSED") != bool(
             view.entries(view.tables.queue_pauses)
         ):
             raise Violation("the explanation of the queue is wrong about its pause")
-        for _ in range(min(_JOBS_PER_LOOK, machine.counters.jobs)):
-            self._check_job(scene, self._rng.randint(1, machine.counters.jobs))
+        for _ in range(min(_JOBS_PER_CHECK, machine.counters.jobs)):
+            self._check_job(context, self._rng.randint(1, machine.counters.jobs))
 
-    def _check_job(self, scene: ExplainContext, job_id: int) -> None:
-        job = get_job(scene.view, job_id)
+    def _check_job(self, context: ExplainContext, job_id: int) -> None:
+        job = get_job(context.view, job_id)
         if job is None:
             return
-        found = explain_job(scene, job)
-        past = explain_period(scene, job, minute_period(scene, scene.now_ms - self._rng.randrange(120_000)))
+        found = explain_job(context, job)
+        past = explain_period(context, job, minute_period(context, context.now_ms - self._rng.randrange(120_000)))
         expected = _REASON_OF_JOB.get(job.state)
         # A replaced or pruned job is explained by its end, unless its drain waits for it.
-        if expected not in map(reason_of, found) and retirement(scene.view, job_id):
+        if expected not in map(reason_of, found) and retirement(context.view, job_id):
             expected = expected and "CANCELLED"
         # A blocked job waits for nothing if a root has no run at the time of its newest instance.
         if job.state == job_pb2.JOB_STATE_BLOCKED and any("no run at that time" in one.summary for one in found):
@@ -94,6 +94,6 @@ class OnCall:
             raise Violation(f"job {job_id} in state {job.state} is explained as {found}, and its past as {past}")
         for one in (*found, *past):
             if reason_of(one) in ("LIMIT_FULL", "CONCURRENCY_KEY_TAKEN"):
-                states = {get_execution(scene.view, holder).row.status for holder in one.blocking_execution_ids}
+                states = {get_execution(context.view, holder).row.status for holder in one.blocking_execution_ids}
                 if not states or states - {ExecutionState.LEASED, ExecutionState.RUNNING}:
                     raise Violation(f"an explanation names the wrong holders: {one}")

@@ -21,7 +21,7 @@ class Readers:
     def __init__(self, nodes: list[SimNode], timeline: Timeline, witness: Witness, rng: random.Random) -> None:
         self._nodes, self._timeline, self._witness, self._rng = nodes, timeline, witness, rng
         self.is_open = True
-        self.answered = 0
+        self.completed = 0
         # Times and the index that was confirmed by then, the oldest first.
         self._confirmed: deque[tuple[int, int]] = deque([(0, 0)])
 
@@ -33,7 +33,7 @@ class Readers:
         def due() -> None:
             if not self.is_open:
                 return
-            if node.is_answering:
+            if node.is_responsive:
                 self._read(node)
                 self._check_readiness(node)
             self._later(node, pause_s)
@@ -46,7 +46,7 @@ class Readers:
         def done(index: int | None) -> None:
             if index is None:
                 return
-            self.answered += 1
+            self.completed += 1
             if (seen := engine.machine.applied_index) < confirmed:
                 raise Violation(f"a stale read: node {node.number} reads at {seen}, after {confirmed} was confirmed")
 

@@ -5,7 +5,7 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.v1 import worker_pb2
 from tests.sim.actors.handlers import FAILING, HANDLERS
 from tests.sim.actors.worker import SimWorker
-from tests.sim.actors.worker_state import Held, Result, Stream
+from tests.sim.actors.worker_state import LeasedExecution, Result, Stream
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
 # The first executions of failing handlers kill each worker that runs them.
@@ -30,27 +30,27 @@ class ServiceWorker(SimWorker):
             message.hello.handlers.extend(self._handlers)
         super()._send(stream, message)
 
-    def _begin(self, held: Held) -> None:
+    def _begin(self, leased: LeasedExecution) -> None:
         # Level 1 makes no promise for a worker of 0.1.0 that lacks a handler, so there it has all.
-        if held.handler not in self._handlers and (self._names_them or self._has_level_2()):
-            self._refuse(held)
+        if leased.handler not in self._handlers and (self._names_them or self._has_level_2()):
+            self._refuse(leased)
             return
-        super()._begin(held)
-        if held.handler in FAILING and len(self._ledger.poisoned) < POISONED:
-            self._ledger.poisoned.add(held.execution)
-        if held.execution in self._ledger.poisoned:
+        super()._begin(leased)
+        if leased.handler in FAILING and len(self._ledger.poisoned) < POISONED:
+            self._ledger.poisoned.add(leased.execution)
+        if leased.execution in self._ledger.poisoned:
             self._soon(MILLISECOND_US // 2, self._die)
 
     def _has_level_2(self) -> bool:
         return any(node.is_up and node.live.engine.machine.level >= levels.LEVEL_2 for node in self._nodes)
 
-    def _refuse(self, held: Held) -> None:
-        result = Result(held, False, self._wall_ms, self._cluster_ms())
+    def _refuse(self, leased: LeasedExecution) -> None:
+        result = Result(leased, False, self._wall_ms, self._cluster_ms())
         if self._names_them:
             result.snoozes, result.retry_after_ms = True, 1_000
         else:
             result.error_class = HANDLER_MISSING_CLASS
-        self._ledger.refused.add((held.execution, held.token))
+        self._ledger.refused.add((leased.execution, leased.token))
         self._ledger.count("missing handlers")
         self._report_soon(result)
 

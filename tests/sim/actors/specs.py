@@ -101,7 +101,7 @@ class Spec:
             fold=rng.choice((job_pb2.FOLD_POLICY_FIRST, job_pb2.FOLD_POLICY_LAST, job_pb2.FOLD_POLICY_BOTH)),
         )
 
-    def drawn_meeting(self, rng: random.Random, now_ms: int) -> "Spec":
+    def drawn_with_same_next_tick(self, rng: random.Random, now_ms: int) -> "Spec":
         """Another interval, whose next tick is that of this one."""
         following = self.ticks(now_ms + 1, max(now_ms, self.start_ms) + self.every_ms + 1) or [now_ms + 1]
         return Spec(every_ms=rng.choice(INTERVALS_MS), start_ms=following[0])

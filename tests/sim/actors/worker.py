@@ -11,9 +11,9 @@ from functools import partial
 
 from raftsched.v1 import worker_pb2
 from tests.checker import Completion
-from tests.sim.actors.handler_calls import Asking, result_of
+from tests.sim.actors.handler_calls import HandlerCalls, result_of
 from tests.sim.actors.handlers import ONCE, duration_us, outcome
-from tests.sim.actors.worker_state import Held, Result, Stream, held_of, report_message
+from tests.sim.actors.worker_state import LeasedExecution, Result, Stream, executions_of, report_message
 from tests.sim.checks.ledger import Ledger
 from tests.sim.world.network import Network
 from tests.sim.world.node import SimNode
@@ -61,7 +61,7 @@ class SimWorker:
         self._ledger = ledger
         self._cluster_ms = cluster_ms
         self._while_stalled: list[Callable[[], None]] = []
-        self._asking = Asking(
+        self._handler_calls = HandlerCalls(
             number,
             nodes=nodes,
             timeline=timeline,
@@ -78,8 +78,8 @@ class SimWorker:
         self._ttl_us = self._heartbeat_us = self._started_after_us = 0
         self._opening: Stream | None = None
         self._streams: dict[int, Stream] = {}
-        self._waiting: list[Held] = []
-        self._running: list[Held] = []
+        self._waiting: list[LeasedExecution] = []
+        self._running: list[LeasedExecution] = []
         self._unsent: list[Result] = []
         # Sequence of ours -> results, and the stream they went out on.
         self._unconfirmed: dict[tuple[Stream, int], list[Result]] = {}
@@ -112,8 +112,8 @@ class SimWorker:
         self.life += 1
         for stream in self._streams.values():
             stream.connection.shut(self.number)
-        for held in self._running:
-            self._record(held, ended_ms=None, succeeded=False)
+        for leased in self._running:
+            self._record(leased, ended_ms=None, succeeded=False)
         self._streams = {}
         self._running = []
 
@@ -131,14 +131,14 @@ class SimWorker:
     def _guard(self) -> Callable[[Callable[[], None]], None]:
         """What calls in this life only; when it stalls, after that."""
         life = self.life
-        return lambda call: self._awake(call) if self.life == life else None
+        return lambda call: self._run_or_defer(call) if self.life == life else None
 
     def _soon(self, delay_us: int, call: Callable[[], None]) -> None:
         """Calls later in this life; when it stalls, after that."""
         guard = self._guard()
         self._timeline.after(delay_us, lambda: guard(call))
 
-    def _awake(self, call: Callable[[], None]) -> None:
+    def _run_or_defer(self, call: Callable[[], None]) -> None:
         if self.is_stalled:
             life = self.life
             self._while_stalled.append(lambda: call() if self.life == life else None)
@@ -151,7 +151,7 @@ class SimWorker:
         if node.number in self._streams:
             return
         again = partial(self._soon, self._rng.randint(*RECONNECT_US), partial(self._connect, node))
-        if not node.is_answering or not self._network.can_reach(self.number, node.number):
+        if not node.is_responsive or not self._network.can_reach(self.number, node.number):
             again()
             return
         if not self.session and self._opening is not None:
@@ -164,11 +164,11 @@ class SimWorker:
 
         def message(data: bytes) -> None:
             if self.life == life:
-                self._awake(lambda: self._take(stream, worker_pb2.ServerMessage.FromString(data)))
+                self._run_or_defer(lambda: self._take(stream, worker_pb2.ServerMessage.FromString(data)))
 
         def lost() -> None:
             if self.life == life:
-                self._awake(lambda: self._lost(stream))
+                self._run_or_defer(lambda: self._lost(stream))
 
         connection.listen(self.number, message, lost)
         node.take_stream(connection, self.token)
@@ -275,14 +275,14 @@ class SimWorker:
 
     def _tokens(self) -> list[int]:
         results = [result for batch in self._unconfirmed.values() for result in batch] + self._unsent
-        held = [*self._waiting, *self._running, *(result.held for result in results)]
-        return sorted({item.token for item in held})
+        leased = [*self._waiting, *self._running, *(result.leased for result in results)]
+        return sorted({item.token for item in leased})
 
     def _stop_all(self) -> None:
         """Handlers end; what is not listed from now on goes to others."""
         self._waiting.clear()
-        for held in list(self._running):
-            self._end_run(held, succeeded=False)
+        for leased in list(self._running):
+            self._end_run(leased, succeeded=False)
 
     def _grant(self, stream: Stream) -> None:
         """Lets the node send so much more that this stream's share is full."""
@@ -293,106 +293,108 @@ class SimWorker:
             self._send(stream, worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=stream.credit)))
 
     def _leased(self, stream: Stream, batch: worker_pb2.LeaseBatch) -> None:
-        for held in held_of(batch):
-            execution = held.execution
+        for leased in executions_of(batch):
+            execution = leased.execution
             self._ledger.granted.add((batch.token, execution))
             self._past.append((batch.token, execution))
             if (batch.token, execution) not in self._refused and self._may_run:
-                self._waiting.append(held)
-        self._soon(0, partial(self._settled, stream, len(batch.execution_ids)))
+                self._waiting.append(leased)
+        self._soon(0, partial(self._return_credit, stream, len(batch.execution_ids)))
         self._run_more()
 
-    def _settled(self, stream: Stream, count: int) -> None:
+    def _return_credit(self, stream: Stream, count: int) -> None:
         """Room on a stream again, once there is room for handlers."""
         if self._streams.get(stream.node.number) is not stream:
             return
         if len(self._waiting) + len(self._running) > CONCURRENCY + PREFETCH:
-            self._soon(20 * MILLISECOND_US, partial(self._settled, stream, count))
+            self._soon(20 * MILLISECOND_US, partial(self._return_credit, stream, count))
             return
         stream.load -= count
         self._grant(stream)
 
     def _cancel(self, stream: Stream, cancel: worker_pb2.CancelExecution) -> None:
         place = (cancel.token, cancel.execution_id)
-        waiting = [held for held in self._waiting if (held.token, held.execution) == place]
-        running = [held for held in self._running if (held.token, held.execution) == place]
+        waiting = [leased for leased in self._waiting if (leased.token, leased.execution) == place]
+        running = [leased for leased in self._running if (leased.token, leased.execution) == place]
         over = any(
-            (result.held.token, result.held.execution) == place
+            (result.leased.token, result.leased.execution) == place
             for result in [*self._unsent, *(result for batch in self._unconfirmed.values() for result in batch)]
         )
-        for held in waiting:
-            self._waiting.remove(held)
+        for leased in waiting:
+            self._waiting.remove(leased)
             # Should nobody cancel it after all, it must not stay with a worker that will not run it.
-            self._soon(RELEASE_DROPPED_US if cancel.question else 0, partial(self._release, held))
+            self._soon(RELEASE_DROPPED_US if cancel.question else 0, partial(self._release, leased))
         if not running and not over:
             self._refused.add(place)
         if cancel.question:
-            answer = worker_pb2.CancelAnswer(question=cancel.question, begun=bool(running or over))
-            self._send(stream, worker_pb2.WorkerMessage(cancel_answer=answer))
+            response = worker_pb2.CancelAnswer(question=cancel.question, begun=bool(running or over))
+            self._send(stream, worker_pb2.WorkerMessage(cancel_answer=response))
         else:
-            for held in running:
-                self._end_run(held, succeeded=False)
+            for leased in running:
+                self._end_run(leased, succeeded=False)
                 if cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
                     # It still holds the execution: how it ends is reported.
-                    self._report_soon(Result(held, False, self._wall_ms, self._cluster_ms()))
+                    self._report_soon(Result(leased, False, self._wall_ms, self._cluster_ms()))
 
-    def _release(self, held: Held) -> None:
+    def _release(self, leased: LeasedExecution) -> None:
         stream = self._route()
         if stream is not None:
             message = worker_pb2.WorkerMessage()
-            message.release.leases.add(token=held.token, execution_ids=[held.execution])
+            message.release.leases.add(token=leased.token, execution_ids=[leased.execution])
             self._send(stream, message)
 
     # --- handlers ---------------------------------------------------------------------------------------------------
 
     def _run_more(self) -> None:
         while self._waiting and len(self._running) < CONCURRENCY:
-            held = self._waiting.pop(0)
+            leased = self._waiting.pop(0)
             if self._may_run:
-                self._begin(held)
+                self._begin(leased)
 
-    def _begin(self, held: Held) -> None:
-        held.has_begun = True
-        held.started_ms = self._cluster_ms()
-        held.worker_started_ms = self._wall_ms
-        self._running.append(held)
-        self._ledger.begun.append(held.execution)
-        if self._ledger.payloads.setdefault(held.execution, held.payload) != held.payload:
-            raise Violation(f"execution {held.execution} came with the payload {held.payload}, and with another before")
-        self._timeline.note("runs", self.number, (held.key, held.execution, held.token), show=False)
-        if held.upstreams:
-            self._asking.read_upstream(held)
-        if held.handler == ONCE:
-            self._asking.do_once(held, partial(self._done_once, held))
+    def _begin(self, leased: LeasedExecution) -> None:
+        leased.has_begun = True
+        leased.started_ms = self._cluster_ms()
+        leased.worker_started_ms = self._wall_ms
+        self._running.append(leased)
+        self._ledger.begun.append(leased.execution)
+        if self._ledger.payloads.setdefault(leased.execution, leased.payload) != leased.payload:
+            raise Violation(
+                f"execution {leased.execution} came with the payload {leased.payload}, and with another before"
+            )
+        self._timeline.note("runs", self.number, (leased.key, leased.execution, leased.token), show=False)
+        if leased.upstreams:
+            self._handler_calls.read_upstream(leased)
+        if leased.handler == ONCE:
+            self._handler_calls.do_once(leased, partial(self._done_once, leased))
             return
-        takes_us = duration_us(held.handler, self._rng)
+        takes_us = duration_us(leased.handler, self._rng)
         if takes_us > self._started_after_us:
-            self._soon(self._started_after_us, partial(self._tell_started, held))
-        self._soon(takes_us, partial(self._finish, held))
+            self._soon(self._started_after_us, partial(self._report_started, leased))
+        self._soon(takes_us, partial(self._finish, leased))
 
-    def _done_once(self, held: Held, is_done: bool) -> None:
-        held.is_done = is_done
-        self._finish(held)
+    def _done_once(self, leased: LeasedExecution, is_done: bool) -> None:
+        leased.is_done = is_done
+        self._finish(leased)
 
-    def _tell_started(self, held: Held) -> None:
+    def _report_started(self, leased: LeasedExecution) -> None:
         stream = self._route()
-        if held.is_over or stream is None:
+        if leased.is_over or stream is None:
             return
-        started = worker_pb2.Started(started_ms=max(0, held.worker_started_ms))
-        started.leases.add(token=held.token, execution_ids=[held.execution])
+        started = worker_pb2.Started(started_ms=max(0, leased.worker_started_ms))
+        started.leases.add(token=leased.token, execution_ids=[leased.execution])
         self._send(stream, worker_pb2.WorkerMessage(started=started))
 
-    def _finish(self, held: Held) -> None:
+    def _finish(self, leased: LeasedExecution) -> None:
         """The handler returns or raises."""
-        if held.is_over:
+        if leased.is_over:
             return
         if not self._may_run:
             self._stop_all()
             return
-        result = outcome(held, self._rng, ended_ms=self._wall_ms, cluster_ms=self._cluster_ms())
+        result = outcome(leased, self._rng, ended_ms=self._wall_ms, cluster_ms=self._cluster_ms())
         if result.succeeded:
-            result.returned = result_of(held.execution, held.token)
-        self._end_run(held, succeeded=result.succeeded, put_off=result.snoozes)
+            result.returned = result_of(leased.execution, leased.token)
+        self._end_run(leased, succeeded=result.succeeded, put_off=result.snoozes)
         self._report_soon(result)
         self._run_more()
 
@@ -400,15 +402,15 @@ class SimWorker:
         self._unsent.append(result)
         self._flush_soon()
 
-    def _end_run(self, held: Held, *, succeeded: bool, put_off: bool = False) -> None:
-        held.is_over = True
-        self._running.remove(held)
+    def _end_run(self, leased: LeasedExecution, *, succeeded: bool, put_off: bool = False) -> None:
+        leased.is_over = True
+        self._running.remove(leased)
         self._soon(0, self._run_more)
-        self._record(held, ended_ms=self._cluster_ms(), succeeded=succeeded, put_off=put_off)
+        self._record(leased, ended_ms=self._cluster_ms(), succeeded=succeeded, put_off=put_off)
 
-    def _record(self, held: Held, *, ended_ms: int | None, succeeded: bool, put_off: bool = False) -> None:
+    def _record(self, leased: LeasedExecution, *, ended_ms: int | None, succeeded: bool, put_off: bool = False) -> None:
         process = self.number * 1_000 + self.life
-        self._ledger.runs.append(held.run(process, ended_ms, succeeded=succeeded, put_off=put_off))
+        self._ledger.runs.append(leased.run(process, ended_ms, succeeded=succeeded, put_off=put_off))
 
     # --- results ----------------------------------------------------------------------------------------------------
 
@@ -431,7 +433,7 @@ class SimWorker:
                 if self.misbehaves and self._rng.random() < 0.3:
                     self._report(self._route() or stream, [replace(result, is_copy=True) for result in batch])
         if self.misbehaves and self._rng.random() < 0.3:
-            self._lie(stream)
+            self._forge_acks(stream)
 
     def _report(self, stream: Stream, batch: list[Result]) -> None:
         stream.sequence += 1
@@ -439,12 +441,12 @@ class SimWorker:
         self._unconfirmed[stream, sequence] = batch
         self._send(stream, report_message(batch, sequence))
 
-        def no_answer() -> None:
+        def on_timeout() -> None:
             again = self._unconfirmed.pop((stream, sequence), None)
             if again is not None:
                 self._send_again(again, avoid=stream)
 
-        self._soon(CONFIRM_US, no_answer)
+        self._soon(CONFIRM_US, on_timeout)
 
     def _send_again(self, results: Iterable[Result], avoid: Stream | None = None) -> None:
         self._unsent.extend(result for result in results if not result.is_copy)
@@ -453,7 +455,7 @@ class SimWorker:
         else:
             self._flush(avoid)
 
-    def _lie(self, stream: Stream) -> None:
+    def _forge_acks(self, stream: Stream) -> None:
         """Claims success under tokens that were never granted for these executions."""
         if not self._past:
             return
@@ -483,17 +485,19 @@ class SimWorker:
             self._soon(self._rng.randint(10, 300) * MILLISECOND_US, partial(self._send_again, results))
             return
         for result in results:
-            held = result.held
-            if held.execution in stale:
+            leased = result.leased
+            if leased.execution in stale:
                 self._ledger.count("stale results")
             elif result.succeeded:
                 self._ledger.count("confirmed acks")
-                self._ledger.results[held.execution] = result.returned
-                self._ledger.completions.append(Completion(held.key, held.scheduled_for_ms, held.execution, held.token))
+                self._ledger.results[leased.execution] = result.returned
+                self._ledger.completions.append(
+                    Completion(leased.key, leased.scheduled_for_ms, leased.execution, leased.token)
+                )
             else:
                 self._ledger.count("confirmed snoozes" if result.snoozes else "confirmed failures")
                 if result.retry_after_ms:
                     again_ms = result.cluster_ms + result.retry_after_ms
-                    self._ledger.not_before_ms[held.execution, held.token] = again_ms
+                    self._ledger.not_before_ms[leased.execution, leased.token] = again_ms
                 if not result.snoozes:
-                    self._ledger.failures.append((held.execution, held.token))
+                    self._ledger.failures.append((leased.execution, leased.token))

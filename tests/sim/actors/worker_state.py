@@ -9,7 +9,7 @@ from tests.sim.world.node import SimNode
 
 
 @dataclass(slots=True, eq=False)
-class Held:
+class LeasedExecution:
     """An execution that a worker holds under a token."""
 
     token: int
@@ -54,7 +54,7 @@ class Held:
 class Result:
     """What became of an execution, until the cluster has confirmed it."""
 
-    held: Held
+    leased: LeasedExecution
     succeeded: bool
     ended_ms: int
     # When it ended by the replicated clock.
@@ -88,11 +88,11 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
     if batch[0].succeeded:
         message.ack.sequence = sequence
         for result in batch:
-            held = result.held
+            leased = result.leased
             message.ack.leases.add(
-                token=held.token,
-                execution_ids=[held.execution],
-                started_ms=[max(0, held.worker_started_ms)],
+                token=leased.token,
+                execution_ids=[leased.execution],
+                started_ms=[max(0, leased.worker_started_ms)],
                 ended_ms=[max(0, result.ended_ms)],
                 results=[result.returned.encode()] if result.returned else [],
             )
@@ -100,9 +100,9 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
         message.fail.sequence = sequence
         for result in batch:
             message.fail.failures.add(
-                token=result.held.token,
-                execution_id=result.held.execution,
-                started_ms=max(0, result.held.worker_started_ms),
+                token=result.leased.token,
+                execution_id=result.leased.execution,
+                started_ms=max(0, result.leased.worker_started_ms),
                 ended_ms=max(0, result.ended_ms),
                 error="as told",
                 permanent=result.permanent,
@@ -110,18 +110,20 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 snooze=result.snoozes,
                 error_class=result.error_class,
             )
-            note = message.fail.notes.add(token=result.held.token, execution_id=result.held.execution, output="a line")
-            note.progress.value = str(result.held.token).encode()
+            note = message.fail.notes.add(
+                token=result.leased.token, execution_id=result.leased.execution, output="a line"
+            )
+            note.progress.value = str(result.leased.token).encode()
     return message
 
 
-def held_of(batch: worker_pb2.LeaseBatch) -> list[Held]:
+def executions_of(batch: worker_pb2.LeaseBatch) -> list[LeasedExecution]:
     """The executions of a batch."""
     upstreams = {one.execution_id: [up.execution_id for up in one.executions] for one in batch.upstreams}
     found = []
     for at, execution in enumerate(batch.execution_ids):
         kind = batch.kinds[batch.kind_indexes[at] if batch.kind_indexes else 0]
-        held = Held(
+        leased = LeasedExecution(
             batch.token,
             execution,
             batch.job_ids[at],
@@ -132,5 +134,5 @@ def held_of(batch: worker_pb2.LeaseBatch) -> list[Held]:
             kind.max_attempts,
             upstreams=upstreams.get(execution, []),
         )
-        found.append(held)
+        found.append(leased)
     return found

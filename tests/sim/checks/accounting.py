@@ -61,7 +61,7 @@ class Account:
     optional: list[int] = field(default_factory=list)
     backfilled: set[int] = field(default_factory=set)
     # Of both, those that are no ticks.
-    beside: list[int] = field(default_factory=list)
+    off_schedule: list[int] = field(default_factory=list)
     # Of the optional ones, those that may have been ticks or not, as its schedule was changed around that time.
     unsure: set[int] = field(default_factory=set)
     # Of its ticks, those that its upstreams have run anew.
@@ -100,8 +100,8 @@ class Account:
     def lost_leases(self) -> int:
         """A run beyond the first of an attempt has a lost lease before it; what is run anew begins to count anew."""
         replays = sum(1 for one in self.executions.values() if one.replayed_as)
-        anew = replays + len(self.superseded)
-        return sum(one.lost_leases for one in self.executions.values()) + 8 * anew
+        reruns = replays + len(self.superseded)
+        return sum(one.lost_leases for one in self.executions.values()) + 8 * reruns
 
     @property
     def _is_cancelled(self) -> bool:
@@ -119,7 +119,7 @@ class Account:
             targets_ms=self.required,
             optional_targets_ms=self.optional,
             backfilled_ms=frozenset(self.backfilled),
-            beside_schedule_ms=frozenset(self.beside),
+            beside_schedule_ms=frozenset(self.off_schedule),
             unsure_ms=frozenset(self.unsure),
             confirmed=record.confirmed_ms is not None,
             cancel_requested_ms=record.cancel_asked_ms if self._is_cancelled else None,
@@ -230,7 +230,7 @@ class Account:
             due_ms = row.scheduled_for_ms if row is not None else record.due_ms
             if due_ms < (record.earliest_ms or record.due_ms):
                 raise Violation(f"{record.key} was asked for at {record.due_ms} and is scheduled for {due_ms}")
-            self._sort([due_ms], 0)
+            self._classify([due_ms], 0)
             return
         # Ticks that raced with the create are optional: it names the first later than its own time.
         sure_from_ms = record.confirmed_ms if record.confirmed_ms is not None else self.now_ms
@@ -242,12 +242,12 @@ class Account:
             begin_ms -= begin_ms % MINUTE_MS
         for era in self.eras:
             # What was due by then it owes to its schedule of then.
-            self._sort_ticks(spec, begin_ms, era.begin_ms + 1, sure_from_ms + CLOCKS_DIFFER_MS)
+            self._classify_ticks(spec, begin_ms, era.begin_ms + 1, sure_from_ms + CLOCKS_DIFFER_MS)
             if self.early_ms:
-                self._sort_around(spec, era)
+                self._classify_around_update(spec, era)
             begin_ms, spec = era.begin_ms + 1 + self.early_ms, era.spec
             sure_from_ms = max(sure_from_ms, era.begin_ms if not spec.every_ms else 0)
-        self._sort_ticks(spec, begin_ms, self.now_ms + MINUTE_MS, sure_from_ms + CLOCKS_DIFFER_MS)
+        self._classify_ticks(spec, begin_ms, self.now_ms + MINUTE_MS, sure_from_ms + CLOCKS_DIFFER_MS)
         self._find_backfilled([record.spec, *(era.spec for era in self.eras)])
 
     def _find_backfilled(self, specs: list[Spec]) -> None:
@@ -259,7 +259,7 @@ class Account:
         self.optional += sorted(others)
         if self.eras or any(spec.calendars for spec in specs):
             # They are no ticks of the schedule that it had then, or not with what its calendars held then.
-            self.beside += others
+            self.off_schedule += others
         by_tick = Counter(
             one.scheduled_for_ms
             for number, one in self.executions.items()
@@ -269,20 +269,20 @@ class Account:
         if twice:
             raise Violation(f"{self.record.key} has several executions for {twice[:3]}")
 
-    def _sort_ticks(self, spec: Spec, begin_ms: int, end_ms: int, after_ms: int) -> None:
+    def _classify_ticks(self, spec: Spec, begin_ms: int, end_ms: int, after_ms: int) -> None:
         sure, maybe = self.history.ticks(spec, begin_ms, end_ms)
-        self._sort(sure, after_ms)
+        self._classify(sure, after_ms)
         self.optional += maybe
         self.unsure.update(maybe)
 
-    def _sort_around(self, spec: Spec, era: Era) -> None:
+    def _classify_around_update(self, spec: Spec, era: Era) -> None:
         """Of the next ticks it may have run for those of its old schedule, and then not for those of the new one."""
         for one in (spec, era.spec):
             sure, maybe = self.history.ticks(one, era.begin_ms + 1, era.begin_ms + self.early_ms + 1)
             self.optional += [*sure, *maybe]
             self.unsure.update(sure, maybe)
 
-    def _sort(self, times_ms: list[int], after_ms: int) -> None:
+    def _classify(self, times_ms: list[int], after_ms: int) -> None:
         """Those later than `after_ms` must have been dealt with, unless their time had not come, or it is paused."""
         before_ms = self.until_ms
         if self.row is not None and self._is_paused:
@@ -301,7 +301,7 @@ class Account:
         confirmed = [one for one in self.record.triggers.values() if one.is_confirmed]
         unknown = len(self.record.triggers) - len(confirmed)
         known_ms = {one.scheduled_for_ms for one in confirmed}
-        self.beside += known_ms
+        self.off_schedule += known_ms
         self.required += [time_ms for time_ms in known_ms if time_ms < self.until_ms]
         self.optional += known_ms
         started = [
@@ -312,7 +312,7 @@ class Account:
         for number, one in started:
             if one.scheduled_for_ms not in known_ms:
                 unknown -= 1
-                self.beside.append(one.scheduled_for_ms)
+                self.off_schedule.append(one.scheduled_for_ms)
                 self.optional.append(one.scheduled_for_ms)
                 if unknown < 0:
                     raise Violation(f"execution {number} of {self.record.key} was triggered, which nobody asked for")
@@ -328,5 +328,5 @@ class Account:
             ticks = {*self.required, *self.optional}
             maybe = [first for first, row in self.skips if row.count == 1] + self.waiting
             others = [time_ms for time_ms in maybe if time_ms not in ticks]
-            self.beside += others
+            self.off_schedule += others
             self.optional += others

@@ -74,7 +74,7 @@ class Archive:
             raise Violation(f"execution {number} is {row.status}, and was removed")
         if row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
             raise Violation(f"execution {number} is a dead letter that waits for its replay, and was removed")
-        age_ms, most = self._kept_of(context, row.job)
+        age_ms, most = self._retention_of(context, row.job)
         # When it ended its worker says; not before it was leased. A time in the future counts as the rewind's.
         began_ms = max(context.rewind.to_ms if at_ms > now_ms else at_ms for at_ms in (row.fired_ms, row.leased_ms))
         is_old = bool(age_ms) and began_ms + age_ms <= now_ms
@@ -93,7 +93,7 @@ class Archive:
 
     def _skipped(self, context: ApplyContext, job: int, first_ms: int, row: rows.SkippedRow) -> None:
         if context.writer.get(context.tables.jobs, keys.pack_id(job)) is not None:
-            age_ms, most = self._kept_of(context, job)
+            age_ms, most = self._retention_of(context, job)
             is_old = bool(age_ms) and row.last_scheduled_for_ms + age_ms <= context.now_ms
             if not is_old and not self._reaches_past(context, job, most, row.last_scheduled_for_ms):
                 raise Violation(f"what job {job} skipped until {row.last_scheduled_for_ms} was removed")
@@ -105,7 +105,7 @@ class Archive:
         found = context.executions.get_many([keys.pack_id(number) for number in oldest])
         return any(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]) > time_ms for _, row in found)
 
-    def _kept_of(self, context: ApplyContext, job: int) -> tuple[int, int]:
+    def _retention_of(self, context: ApplyContext, job: int) -> tuple[int, int]:
         """For how long, and how many."""
         value = context.writer.get(context.tables.jobs, keys.pack_id(job))
         if value is None:

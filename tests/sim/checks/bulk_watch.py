@@ -28,10 +28,10 @@ class BulkWatch:
 
     def __init__(self) -> None:
         # By action: the items that matched at its start.
-        self._owed: dict[int, set[int]] = {}
+        self._required: dict[int, set[int]] = {}
 
     def is_idle(self) -> bool:
-        return not self._owed
+        return not self._required
 
     @contextmanager
     def applying(self, context: ApplyContext, command: command_pb2.Command) -> Iterator[None]:
@@ -42,35 +42,39 @@ class BulkWatch:
         if before is not None:
             self._stepped(context, step, before, dead_letters - context.state.dead_letters)
         elif command.HasField("create_bulk_action"):
-            for number in set(bulk_actions.running(context.writer.view())) - self._owed.keys():
+            for number in set(bulk_actions.running(context.writer.view())) - self._required.keys():
                 action = _action(context, number)
-                self._owed[number] = {item for item in range(action.newest_id + 1) if _is_owed(context, action, item)}
-        self._owed.pop(command.cancel_bulk_action.action, None)
+                self._required[number] = {
+                    item for item in range(action.newest_id + 1) if _is_required(context, action, item)
+                }
+        self._required.pop(command.cancel_bulk_action.action, None)
         if job := command.pause_job.job or command.resume_job.job or command.update_job.job:
-            self._forgive({job})
+            self._exempt({job})
 
-    def _forgive(self, items: set[int]) -> None:
+    def _exempt(self, items: set[int]) -> None:
         """A job that others change may not match when its turn comes, and match again later."""
-        for owed in self._owed.values():
-            owed -= items
+        for required in self._required.values():
+            required -= items
 
     def _stepped(
-        self, context: ApplyContext, step: command_pb2.BulkStep, before: bulk_pb2.BulkAction, settled: int
+        self, context: ApplyContext, step: command_pb2.BulkStep, before: bulk_pb2.BulkAction, resolved: int
     ) -> None:
         action = _action(context, step.action)
         if before.state != bulk_pb2.BULK_STATE_RUNNING:
-            if action != before or settled:
+            if action != before or resolved:
                 raise Violation(f"bulk action {action.id} goes on after its end")
             return
-        if strangers := [item for item in step.items if item > action.newest_id or _is_other(context, action, item)]:
+        if strangers := [
+            item for item in step.items if item > action.newest_id or _fails_filter(context, action, item)
+        ]:
             raise Violation(f"bulk action {action.id} takes {strangers}, which do not match")
         on_dead_letters = bulk_pb2.BulkKind.Name(action.kind).endswith("DEAD_LETTERS")
-        if on_dead_letters and settled != action.changed - before.changed:
-            raise Violation(f"bulk action {action.id} has settled {settled} dead letters, and counts otherwise")
+        if on_dead_letters and resolved != action.changed - before.changed:
+            raise Violation(f"bulk action {action.id} has settled {resolved} dead letters, and counts otherwise")
         if action.kind in (bulk_pb2.BULK_KIND_PAUSE_JOBS, bulk_pb2.BULK_KIND_RESUME_JOBS):
-            self._forgive(set(step.items))
+            self._exempt(set(step.items))
         if action.state == bulk_pb2.BULK_STATE_DONE:
-            left = [item for item in self._owed.pop(action.id) if _is_owed(context, action, item)]
+            left = [item for item in self._required.pop(action.id) if _is_required(context, action, item)]
             if len(left) > action.refused:
                 raise Violation(f"bulk action {action.id} is done, and has left out some of {left}")
 
@@ -85,7 +89,7 @@ def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes
     return context.writer.get(context.tables.jobs, keys.pack_id(item))
 
 
-def _is_other(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
+def _fails_filter(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
     """Whether the item exists, and contradicts a filter of bulk_calls.py."""
     if (row := _row(context, action, item)) is None:
         return False
@@ -94,8 +98,8 @@ def _is_other(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> 
     return action.jobs.name_contains not in rows.JobRow.unpack(row).name
 
 
-def _is_owed(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
-    if (row := _row(context, action, item)) is None or _is_other(context, action, item):
+def _is_required(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
+    if (row := _row(context, action, item)) is None or _fails_filter(context, action, item):
         return False
     if action.kind in ON_EXECUTIONS:
         execution = rows.ExecutionRow.unpack(row)

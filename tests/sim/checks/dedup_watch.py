@@ -8,7 +8,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions.dedup_rows import DedupRow
 from tests.sim.world.timeline import Violation
 
-_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+_LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +17,7 @@ class Done:
 
     token: int
     result: bytes
-    told_ms: int
+    confirmed_ms: int
     until_ms: int
 
 
@@ -30,8 +30,8 @@ class KeyBook:
     def confirm(self, key: str, new: Done) -> None:
         """Raises Violation when another had certainly done it, and its time was not over."""
         old = self.done.get(key)
-        if old is not None and old.token != new.token and old.until_ms > new.told_ms:
-            if new.until_ms > old.told_ms:
+        if old is not None and old.token != new.token and old.until_ms > new.confirmed_ms:
+            if new.until_ms > old.confirmed_ms:
                 raise Violation(f"key {key} was done by {old.token}, and done again by {new.token}")
             # The answer was long on its way: another has done it since.
             return
@@ -48,13 +48,13 @@ def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
     if old is not None and old.completed and (new.token, new.completed, new.result) != (old.token, True, old.result):
         raise Violation(f"a key that {old.token} completed went to {new.token}")
     is_same = old is not None and old.token == new.token
-    if old is not None and not is_same and _is_held(context, old):
+    if old is not None and not is_same and _is_leased(context, old):
         raise Violation(f"a key that {old.token} has, under a lease that is valid, went to {new.token}")
-    if not new.completed and not _is_held(context, new):
+    if not new.completed and not _is_leased(context, new):
         raise Violation(f"a key went to {new.token}, whose lease is over")
 
 
-def _is_held(context: ApplyContext, claim: DedupRow) -> bool:
+def _is_leased(context: ApplyContext, claim: DedupRow) -> bool:
     value = context.executions.get(keys.pack_id(claim.execution))
     row = rows.ExecutionRow.unpack(value) if value is not None else None
-    return row is not None and row.token == claim.token and row.status in _HELD
+    return row is not None and row.token == claim.token and row.status in _LEASED

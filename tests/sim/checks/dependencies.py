@@ -21,10 +21,10 @@ _SUCCEEDED, _FAILED, _SKIPPED = ExecutionState.SUCCEEDED, ExecutionState.DEAD_LE
 Upstreams = Sequence[Account | None]
 
 
-def expect(account: Account, accounts: Mapping[str, Account], *, all_told: bool) -> None:
+def expect(account: Account, accounts: Mapping[str, Account], *, all_notified: bool) -> None:
     """Adds what the job must have run and may have run. Its upstreams' accounts are complete already.
 
-    `all_told`: nobody has yet to be told of an end.
+    `all_notified`: nobody has yet to be told of an end.
     """
     upstreams = [accounts.get(key) for key in account.record.upstreams]
     started = {
@@ -53,7 +53,7 @@ def expect(account: Account, accounts: Mapping[str, Account], *, all_told: bool)
     for time_ms in times_ms:
         (account.required if time_ms < account.until_ms else account.optional).append(time_ms)
     if account.row is not None and account.record.cancel_asked_ms is None:
-        _check_state(account, account.row.state, upstreams, all_told=all_told)
+        _check_state(account, account.row.state, upstreams, all_notified=all_notified)
 
 
 def _check_met(account: Account, started: rows.ExecutionRow, upstreams: Upstreams) -> None:
@@ -117,11 +117,11 @@ def _succeeded_ms(account: Account) -> set[int]:
     return {one.scheduled_for_ms for one in account.executions.values() if one.status == _SUCCEEDED}
 
 
-def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_told: bool) -> None:
+def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_notified: bool) -> None:
     """Whether the rule allows the state in which a job that runs once has come to rest."""
     rule, key = account.record.rule, account.record.key
     known = [upstream for upstream in upstreams if upstream is not None]
-    if state == rows.JOB_BLOCKED and all_told and not any(map(_is_open, known)):
+    if state == rows.JOB_BLOCKED and all_notified and not any(map(_is_open, known)):
         raise Violation(f"{key} still waits, and all of {account.record.upstreams} have ended")
     if len(known) < len(upstreams):
         return
@@ -135,7 +135,7 @@ def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_told
         }
         if not met[rule]:
             raise Violation(f"{key} ran, and its rule {rule} was not met by {account.record.upstreams}")
-    elif state == rows.JOB_UPSTREAM_FAILED and all_told and not any(map(_is_open, known)):
+    elif state == rows.JOB_UPSTREAM_FAILED and all_notified and not any(map(_is_open, known)):
         ends = [_newest_ends(upstream) for upstream in known]
         failed = [bool(one - {_SUCCEEDED}) for one in ends]
         unmet = {

@@ -36,12 +36,12 @@ class FeedWatch:
         if machine.level < levels.LEVEL_2:
             return
         view = machine.view()
-        told: list[tuple[int, int, int]] = []
+        reported: list[tuple[int, int, int]] = []
         added = 0
         for section in feed_rows.sections_of(view.get(view.tables.feed, keys.pack_id(machine.applied_index)) or b""):
             if section.type in _STATES:
                 for first, jobs in section.pieces():
-                    told += [
+                    reported += [
                         (number, job, section.type) for number, job in enumerate(id_columns.unpack_ids(jobs), first)
                     ]
             elif section.type == event_pb2.EVENT_TYPE_JOB_CREATED:
@@ -51,8 +51,8 @@ class FeedWatch:
             elif section.alert:
                 self._follow_alert(machine, section.type, alert_pb2.Alert.FromString(section.alert))
         # The sort is stable, so each execution's changes keep their order.
-        if sorted(told, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
-            raise Violation(f"the feed tells {told} of an entry that did {self._expected}")
+        if sorted(reported, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
+            raise Violation(f"the feed tells {reported} of an entry that did {self._expected}")
         self._expected.clear()
         before, self._jobs = self._jobs, machine.count_jobs()
         if before is not None and before + added != self._jobs:

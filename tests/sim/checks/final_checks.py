@@ -25,7 +25,7 @@ _ONE_AT_A_TIME = (
     job_pb2.OVERLAP_POLICY_QUEUE,
     job_pb2.OVERLAP_POLICY_REPLACE,
 )
-_GOES_ON = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
+_LIVE_STATES = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 _OF_SERIES = (0, execution_pb2.EXECUTION_CAUSE_DEPENDENCY)
 _UNFIRED = {rows.JOB_WAITING, rows.JOB_AWAITING_TICKS}
 
@@ -84,7 +84,7 @@ class StateView(Node):
         """Those that a schedule uses are there."""
         there = {key for key, _ in self.table("calendars")}
         catalog = self.machine._context.catalog
-        for number in {row.schedule for row in jobs.values() if row.schedule and row.state in _GOES_ON}:
+        for number in {row.schedule for row in jobs.values() if row.schedule and row.state in _LIVE_STATES}:
             for use in catalog.schedule(keys.pack_small_id(number)).message.calendars:
                 if keys.calendar(use.namespace, use.calendar) not in there:
                     raise Violation(f"schedule {number} uses calendar {use.calendar}, which is not there")
@@ -109,7 +109,7 @@ class StateView(Node):
         for key, _ in self.table("ticks"):
             schedule, tick_ms = keys.unpack_tick(key)
             ticks[schedule].add(tick_ms)
-        used = {row.schedule for row in self.jobs().values() if row.schedule and row.state in _GOES_ON}
+        used = {row.schedule for row in self.jobs().values() if row.schedule and row.state in _LIVE_STATES}
         for number in sorted(used):
             schedule = context.catalog.schedule(keys.pack_small_id(number))
             version, newest = context.ticks.rules.of(number).calendars_version, history.calendars.newest(schedule)
@@ -126,10 +126,10 @@ class StateView(Node):
 
     def _check_overlap(self, jobs: dict[int, rows.JobRow]) -> None:
         """Of a job whose occurrences must not overlap, one of its schedule at most is not finished."""
-        under_way = Counter(
+        in_progress = Counter(
             row.job for row in self.executions().values() if row.cause in _OF_SERIES and row.status not in OVER
         )
-        for number, count in under_way.items():
+        for number, count in in_progress.items():
             row = jobs.get(number)
             # From before its policy was changed several may be left.
             is_bound = row is not None and number not in self._changed
@@ -173,7 +173,7 @@ def is_drained(machine: Machine, store: Store, *, until_ms: int, slack_ms: int) 
     return all(row.status in OVER or row.scheduled_for_ms >= until_ms for row in view.executions().values())
 
 
-def settle(ledger: Ledger, machine: Machine, store: Store, *, until_ms: int) -> Report:
+def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_ms: int) -> Report:
     """Judges everything that was due before `until_ms` of the replicated clock. Raises Violation."""
     view = StateView(machine, store, ledger.history)
     view.check_indexes()
@@ -190,12 +190,12 @@ def settle(ledger: Ledger, machine: Machine, store: Store, *, until_ms: int) -> 
     for account in accounts:
         if account.record.upstreams:
             # They come after their upstreams.
-            dependencies.expect(account, by_key, all_told=machine._context.graph.is_empty)
+            dependencies.expect(account, by_key, all_notified=machine._context.graph.is_empty)
         account.finish()
         account.rerun |= {account.executions[number].scheduled_for_ms for number in account.superseded}
     superseded = set().union(*(account.superseded for account in accounts))
     ran = {(run.key, run.scheduled_for_ms) for run in ledger.runs if run.scheduled_for_ms is not None}
-    triggered = {(account.record.key, time_ms) for account in accounts for time_ms in account.beside}
+    triggered = {(account.record.key, time_ms) for account in accounts for time_ms in account.off_schedule}
     allowance_ms = 1 << 40
     report = check(
         [account.accepted() for account in accounts],
@@ -329,9 +329,9 @@ def _check_results(ledger: Ledger, view: StateView) -> None:
     """What handlers returned is there as long as their executions are, and is what was read of them."""
     kept = {keys.unpack_id(key): value.decode() for key, value in view.table("results")}
     for execution in view.executions():
-        told = ledger.results.get(execution)
-        if told is not None and kept.get(execution, "") != told:
-            raise Violation(f"execution {execution} has the result {kept.get(execution)!r}, not {told!r}")
+        confirmed = ledger.results.get(execution)
+        if confirmed is not None and kept.get(execution, "") != confirmed:
+            raise Violation(f"execution {execution} has the result {kept.get(execution)!r}, not {confirmed!r}")
     for execution, read in ledger.results_read.items():
         if ledger.results.get(execution, read) != read:
             raise Violation(f"execution {execution} was read as {read!r}, not {ledger.results[execution]!r}")

@@ -56,7 +56,7 @@ class History:
             payload = context.writer.get(context.tables.payloads, keys.pack_id(row.job)) or b""
             self.payloads[execution] = payload.decode()
 
-    def look(self, context: ApplyContext, command: command_pb2.Command) -> Rows:
+    def target_rows(self, context: ApplyContext, command: command_pb2.Command) -> Rows:
         """The rows of what the command is about, to be compared with those after it: of a job that and its payload."""
         tables, get, kind = context.tables, context.writer.get, command.WhichOneof("op") or ""
         asked = getattr(command, kind)
@@ -82,7 +82,7 @@ class History:
 
     def updated(self, context: ApplyContext, whole: command_pb2.Command, before: Rows) -> None:
         """A command was carried out, or refused."""
-        command, after = whole.update_job, self.look(context, whole)
+        command, after = whole.update_job, self.target_rows(context, whole)
         if after == before or after[0] is None or before[0] is None:
             return
         self.changed.add(command.job)

@@ -10,7 +10,7 @@ from raftsched.store import rows
 from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation
 
-_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+_LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 @dataclass(slots=True)
@@ -34,10 +34,10 @@ class LimitWatch:
 
     def changed(self, context: ApplyContext, execution: int, value: bytes) -> None:
         """The execution's row is about to be written."""
-        is_held = value[rows.EXECUTION_STATUS] in _HELD
-        if is_held == (execution in self._slots):
+        is_leased = value[rows.EXECUTION_STATUS] in _LEASED
+        if is_leased == (execution in self._slots):
             return
-        if not is_held:
+        if not is_leased:
             self.leased.subtract(self._slots.pop(execution))
             return
         profile = context.catalog.profile(value[rows.EXECUTION_PROFILE])

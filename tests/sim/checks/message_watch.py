@@ -48,7 +48,7 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
             if replica.commit_index > max(commit_index, shown):
                 raise Violation(f"node {node} commits {replica.commit_index}, though the logs were compared to {shown}")
         case "append_reply" if known is not None and replica.is_leader:
-            _check_answer(replica, source, message, known)
+            _check_response(replica, source, message, known)
             _check_changes(replica)
 
 
@@ -58,7 +58,7 @@ def check_refusal(replica: Replica, reply: peer_pb2.AppendReply) -> None:
         raise Violation(f"node {replica.node_id} leads the leader back entry by entry, to {reply.hint_index}")
 
 
-def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, before: Known) -> None:
+def _check_response(leader: Replica, source: int, message: peer_pb2.PeerMessage, before: Known) -> None:
     who = f"leader {leader.node_id} of term {leader.term}"
     reply, after = message.append_reply, _known_of(leader, source)
     assert after is not None

@@ -28,7 +28,7 @@ from tests.sim.checks.feed_watch import FeedWatch
 from tests.sim.checks.history import History
 from tests.sim.checks.limit_watch import LimitWatch
 from tests.sim.checks.message_watch import check_refusal
-from tests.sim.checks.worker_group_watch import CrewWatch
+from tests.sim.checks.worker_group_watch import WorkerGroupWatch
 from tests.sim.world.disk import Disk
 from tests.sim.world.timeline import Timeline, Violation
 
@@ -105,7 +105,7 @@ class Witness:
         self.bulk = BulkWatch()
         self.history = History()
         self.limits = LimitWatch()
-        self.worker_groups = CrewWatch()
+        self.worker_groups = WorkerGroupWatch()
         self.feed = FeedWatch()
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
@@ -134,7 +134,7 @@ class Witness:
 
     # --- lives of nodes -------------------------------------------------------------------------------------------
 
-    def born(self, node: int, *, term: int, applied_index: int) -> None:
+    def node_started(self, node: int, *, term: int, applied_index: int) -> None:
         """A node has opened its files."""
         before = self._seen.get(node)
         if before is not None and applied_index < before.applied_index:
@@ -143,7 +143,7 @@ class Witness:
             raise Violation(f"node {node} came back in term {term}, its disk had {before.term}")
         self._seen[node] = Seen(term=term, applied_index=applied_index)
 
-    def died(self, node: int, *, durable_term: int, durable_index: int) -> None:
+    def node_stopped(self, node: int, *, durable_term: int, durable_index: int) -> None:
         """A process is gone; from these on its disk must remember."""
         self._seen[node] = Seen(term=durable_term, applied_index=durable_index)
 
@@ -364,7 +364,7 @@ class SimMachine(Machine):
         command = command_pb2.Command.FromString(data)
         history, is_first = self._witness.history, self.applied_index >= self._witness.applied_index
         is_watched = is_first and (command.HasField("update_job") or command.HasField("once"))
-        before = history.look(self._context, command) if is_watched else ()
+        before = history.target_rows(self._context, command) if is_watched else ()
         executions = self._context.state.executions
         if is_first and (command.HasField("audit") or command.HasField("bulk_step")):
             witness, context = self._witness, self._context
@@ -378,9 +378,9 @@ class SimMachine(Machine):
             return
         if command.HasField("update_job"):
             history.updated(self._context, command, before)
-            after = history.look(self._context, command)
+            after = history.target_rows(self._context, command)
             self._witness.due_times.changed(self._context, command.update_job.job, before[0], after[0])
-        if command.HasField("once") and history.look(self._context, command) != before:
+        if command.HasField("once") and history.target_rows(self._context, command) != before:
             history.carried_out(self._context, command.once)
 
     @property

@@ -9,11 +9,11 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import rows
 from tests.sim.world.timeline import Violation
 
-_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+_LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 MOST_CRASHES = 6
 
 
-class CrewWatch:
+class WorkerGroupWatch:
     """Follows every lease with books of its own. Raises Violation."""
 
     def __init__(self) -> None:
@@ -21,7 +21,7 @@ class CrewWatch:
         self.culprits = 0
         # Leases to workers that are kept to a namespace.
         self.confined = 0
-        self._held: defaultdict[int, set[int]] = defaultdict(set)
+        self._leased: defaultdict[int, set[int]] = defaultdict(set)
         # Executions that have had company under their present lease.
         self._accompanied: set[int] = set()
         # Sessions that expired under each execution since a worker last answered for it.
@@ -30,22 +30,22 @@ class CrewWatch:
     def changed(self, context: ApplyContext, execution: int, old: bytes, new: bytes) -> None:
         """The execution's row is about to change."""
         before, after = rows.ExecutionRow.unpack(old), rows.ExecutionRow.unpack(new)
-        if (before.status in _HELD) == (after.status in _HELD):
+        if (before.status in _LEASED) == (after.status in _LEASED):
             return
-        held = self._held[after.session]
-        if after.status in _HELD:
+        leased = self._leased[after.session]
+        if after.status in _LEASED:
             self._check_worker(context, execution, after.session, new[rows.EXECUTION_PROFILE])
             if self._crashes[execution] >= MOST_CRASHES:
                 raise Violation(f"execution {execution} runs again after {MOST_CRASHES} crashes")
-            held.add(execution)
-            if len(held) > 1:
-                self._accompanied |= held
+            leased.add(execution)
+            if len(leased) > 1:
+                self._accompanied |= leased
             return
         if after.lost_leases > before.lost_leases and context.level >= levels.LEVEL_2:
             self._lost(context, execution, after)
         elif after.status != ExecutionState.PENDING:
             del self._crashes[execution]
-        held.discard(execution)
+        leased.discard(execution)
         self._accompanied.discard(execution)
 
     def _check_worker(self, context: ApplyContext, execution: int, session: int, profile: bytes) -> None:

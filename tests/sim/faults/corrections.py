@@ -74,7 +74,7 @@ class Corrections:
             )
             for schedule in ({"cron": {"expression": "*/4 * * * * *"}}, {"interval": {"every": {"seconds": 5}}})
         ]
-        for engine in [node.live.engine for node in self._nodes if node.is_answering and node.leads]:
+        for engine in [node.live.engine for node in self._nodes if node.is_responsive and node.leads]:
             command = create_jobs_command(jobs, f"series {self._timeline.now_us}", engine.clock.wall_ms(), batch=True)
             engine.submit(command, len(jobs), lambda _result: None)
 
@@ -89,7 +89,7 @@ class Corrections:
             # Workers have noted the keys' expiries by the wrong clock.
             self._ledger.keys.done.clear()
 
-    def judge(self, view: StateView) -> str:
+    def check(self, view: StateView) -> str:
         """Raises Violation if a tick ran twice or was lost, or if anything still waits for the wrong time."""
         now_ms, rewind = view.machine.now_ms, view.machine.rewind
         if rewind.phase or now_ms > self._timeline.true_ms + _LONGEST_SPAN_MS:

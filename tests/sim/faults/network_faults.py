@@ -27,14 +27,14 @@ class NetworkFaults:
         """`everyone` has the workers and clients too. `later` calls nothing once the faults are over."""
         self._timeline, self._network, self._rng, self._nodes = timeline, network, rng, nodes
         self._everyone, self._leader, self._later = everyone, leader, later
-        self._held: list[Connection] = []
+        self._stalled: list[Connection] = []
 
     def end_all(self) -> None:
-        self._network.mend()
+        self._network.heal()
         self._network.allow_all()
         self._network.speed_up()
-        while self._held:
-            self._held.pop().let_go()
+        while self._stalled:
+            self._stalled.pop().unstall()
 
     def cut_for(self, seconds: tuple[float, float], directions: list[tuple[int, int]]) -> bool:
         self._timeline.note("cuts", 0, sorted(directions) if len(directions) < 9 else len(directions))
@@ -43,12 +43,12 @@ class NetworkFaults:
             # A firewall that rejects packets tells both ends at once.
             for a, b in directions:
                 self._network.reset_between(a, b)
-        self._later(seconds, lambda: self._mend(directions))
+        self._later(seconds, lambda: self._heal(directions))
         return True
 
-    def _mend(self, directions: list[tuple[int, int]]) -> None:
+    def _heal(self, directions: list[tuple[int, int]]) -> None:
         self._timeline.note("mends", 0, len(directions))
-        self._network.mend(directions)
+        self._network.heal(directions)
 
     def _between(self, side: set[int], others: set[int]) -> list[tuple[int, int]]:
         return [(a, b) for a, b in permutations(sorted(side | others), 2) if (a in side) != (b in side)]
@@ -124,26 +124,26 @@ class NetworkFaults:
         share = self._rng.choice((0.2, 0.5, 1.0))
         numbers = {node.number for node in self._nodes}
         between = [one for one in self._network.connections if numbers.issuperset(one.parties)]
-        self.hold([one for one in between if self._rng.random() < share], (0.2, self._rng.choice((2.0, 6.0, 14.0))))
+        self.stall([one for one in between if self._rng.random() < share], (0.2, self._rng.choice((2.0, 6.0, 14.0))))
         return True
 
     def delay_leader(self) -> bool:
         """Holds up the leader's messages to one follower, or to all."""
         if (node := self._leader()) is not None:
             outgoing = [one for one in self._network.connections_of(node.number) if one.parties[0] == node.number]
-            self.hold(self._rng.sample(outgoing, min(len(outgoing), self._rng.choice((1, 1, 4)))), (1.0, 10.0))
+            self.stall(self._rng.sample(outgoing, min(len(outgoing), self._rng.choice((1, 1, 4)))), (1.0, 10.0))
         return node is not None
 
-    def hold(self, connections: Iterable[Connection], seconds: tuple[float, float]) -> None:
+    def stall(self, connections: Iterable[Connection], seconds: tuple[float, float]) -> None:
         for connection in connections:
             self._timeline.note("holds up", 0, connection.parties)
-            connection.hold()
-            self._held.append(connection)
+            connection.stall()
+            self._stalled.append(connection)
             # The end of a burst does not shorten this: the next burst may meet the old messages.
-            self._timeline.after(int(self._rng.uniform(*seconds) * SECOND_US), partial(self._let_go, connection))
+            self._timeline.after(int(self._rng.uniform(*seconds) * SECOND_US), partial(self._unstall, connection))
 
-    def _let_go(self, connection: Connection) -> None:
-        if connection in self._held:
+    def _unstall(self, connection: Connection) -> None:
+        if connection in self._stalled:
             self._timeline.note("lets go", 0, connection.parties)
-            self._held.remove(connection)
-            connection.let_go()
+            self._stalled.remove(connection)
+            connection.unstall()

@@ -12,7 +12,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline
 BURST_FAULTS = (2, 4)
 # Seconds: between the faults of a burst, from its last fault to its end, for the ends, and for the rest after them.
 APART_S, LASTS_S, ENDS_S, RESTS_S = (0.0, 2.5), (0.3, 2.0), (0.0, 3.0), (2.5, 4.0)
-LOOK_S = (0.0, 0.1)
+POLL_S = (0.0, 0.1)
 
 
 class Pacing:
@@ -65,7 +65,7 @@ class Pacing:
         if led_term > term or self._timeline.now_s >= until_s + (0.0 if led_term else APART_S[1]):
             self._strike(left)
         else:
-            self._after(LOOK_S, lambda: self._wait(left, term, until_s))
+            self._after(POLL_S, lambda: self._wait(left, term, until_s))
 
     def _end_burst(self) -> None:
         for due in self._planned:

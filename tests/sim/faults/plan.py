@@ -110,7 +110,7 @@ class Faults:
     def bring_up(self) -> None:
         """Starts every node that is down; a harmed one looks at its files first."""
         for node in self._nodes:
-            if node.damaged and node.is_up:
+            if node.was_corrupted and node.is_up:
                 node.crash()
             if not node.is_up:
                 self._start(node)
@@ -129,7 +129,7 @@ class Faults:
     # --- nodes ------------------------------------------------------------------------------------------------------
 
     def _up(self) -> list[SimNode]:
-        return [node for node in self._nodes if node.is_answering]
+        return [node for node in self._nodes if node.is_responsive]
 
     def _any(self) -> SimNode | None:
         up = self._up()
@@ -243,7 +243,7 @@ class Faults:
         self._timeline.note("freezes", node.number)
         node.clock.freeze()
         incoming = [one for one in self._network.connections_of(node.number) if one.parties[1] == node.number]
-        self._links.hold(incoming, (seconds, seconds + 4.0))
+        self._links.stall(incoming, (seconds, seconds + 4.0))
         return self._pause_node(node, (seconds, seconds))
 
     def _restart_often(self) -> bool:
@@ -251,7 +251,7 @@ class Faults:
         node = self._any()
 
         def restart(times: int) -> None:
-            if node is not None and node.is_answering and times:
+            if node is not None and node.is_responsive and times:
                 node.crash()
                 self._later((0.0, 0.2), lambda: self._start(node))
                 self._later((0.2, 1.5), lambda: restart(times - 1))
@@ -344,7 +344,7 @@ class Faults:
         self._later((0.0, 0.5), lambda: self._start(node))
         return self._links.split_nodes(node)
 
-    def _damage(self) -> bool:
+    def _corrupt(self) -> bool:
         """Harms a node's files while it is down; it notices when it starts."""
         node = self._any()
         if node is None or not self._may_lose_disk(node):
@@ -354,7 +354,7 @@ class Faults:
         kind = self._rng.choice(("entry", "log short", "state short", "log root", "state root"))
         state = log._state.pack()
         node.crash()
-        node.damaged = True
+        node.was_corrupted = True
         self._timeline.note("is damaged", node.number, kind)
         files = {"log": node.directory / "log" / "data.mdb", "state": node.directory / "state" / "data.mdb"}
         if kind == "entry":
@@ -371,7 +371,7 @@ class Faults:
         record = self._some_entry(node) if node is not None else None
         if node is None or record is None or not self._may_lose_disk(node):
             return False
-        node.damaged = True
+        node.was_corrupted = True
         self._timeline.note("rots", node.number)
         flip_bit(node.directory / "log" / "data.mdb", record, self._rng)
         return True

@@ -30,7 +30,7 @@ class Removals:
     def remove(self, nodes: list[SimNode]) -> bool:
         """Each is asked for at some node; what was removed gets an empty disk, and is added again later."""
         asked = self._up()
-        if not asked or self.removed or not all(node.has_joined_for_good for node in self._nodes):
+        if not asked or self.removed or not all(node.has_durably_joined for node in self._nodes):
             return False
         for node in nodes:
             at = self._rng.choice(asked)

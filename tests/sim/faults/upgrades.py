@@ -20,7 +20,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 # The release with which all nodes begin. Tests of level 1 put the first release here.
 ORIGIN = PREVIOUS
 NEW = Release("today")
-HOLDING = replace(NEW, pins_level=True)
+PINNED = replace(NEW, pins_level=True)
 
 STEP_S = (1.0, 8.0)
 
@@ -46,7 +46,7 @@ class Upgrades:
         self._rng = rng
         self._ready_s = ready_s
         self._old = Release(str(ORIGIN), highest=ORIGIN.level)
-        self._holder = rng.choice(nodes)
+        self._pinned_node = rng.choice(nodes)
         # The nodes that have been given today's release without a hold.
         self._were_ready: set[int] = set()
         self._old_log = Log("simulation", [])
@@ -82,7 +82,7 @@ class Upgrades:
     def _step(self) -> None:
         if self._timeline.now_s < self._ready_s and not self._has_risen:
             node = self._rng.choice(self._nodes)
-            forward = HOLDING if node is self._holder else NEW
+            forward = PINNED if node is self._pinned_node else NEW
             self._install(node, self._rng.choice((self._old, forward, forward)))
         elif left := [node for node in self._nodes if node.release != NEW]:
             self._install(self._rng.choice(left), NEW)
@@ -99,7 +99,7 @@ class Upgrades:
         if release == NEW:
             self._were_ready.add(node.number)
         if node.is_up:
-            node.stop() if node.is_answering and self._rng.random() < 0.5 else node.crash()
+            node.stop() if node.is_responsive and self._rng.random() < 0.5 else node.crash()
 
     def _applied(self, machine: Machine, entry: bytes) -> None:
         if machine.level <= self._old.highest:

@@ -1,7 +1,7 @@
 """Known faults, put back on purpose: a simulator that does not notice them would notice nothing.
 
 Each names the hazard it stands for, by its number in the list of what stands between pysyncobj and a promise, and the
-kind of trouble in which it shows. `planted` puts it into every node that starts from then on.
+kind of trouble in which it shows. `patch` puts it into every node that starts from then on.
 """
 
 from collections.abc import Callable, Iterator
@@ -51,7 +51,7 @@ class CountsItselfEarly(RaftLog):
         return self._last_index
 
 
-class ForgetsTheRest(RaftLog):
+class ForgetsUncommitted(RaftLog):
     """Drops at the start what it does not know to be committed."""
 
     def _load(self, verify_bytes: int) -> None:
@@ -77,25 +77,25 @@ def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogE
 # --- the state machine ----------------------------------------------------------------------------------------------
 
 
-def _settle_unfenced(
+def _apply_report_unfenced(
     context: ApplyContext,
     token: int,  # noqa: ARG001  that is the fault
     places: Any,
-    settle_group: Callable[[int, Any], bool],
+    transition: Callable[[int, Any], bool],
     stale: list[int],
 ) -> None:
     """As settle._settle, for whoever claims to hold the executions."""
     for one in groups.segments(context.executions.gather(places.ids)):
-        if not settle_group(one.status, [one]):
+        if not transition(one.status, [one]):
             stale += range(one.first, one.end)
 
 
 def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
     """As apply_cancel_job, without asking the worker that holds an execution."""
     at_once = command_pb2.CancelJob(job=command.job)
-    while isinstance(answer := cancel.apply_cancel_job(context, at_once), CancelNeedsWorker):
-        at_once.dropped.add(token=answer.token, executions=keys.pack_id(answer.execution))
-    return answer
+    while isinstance(result := cancel.apply_cancel_job(context, at_once), CancelNeedsWorker):
+        at_once.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
+    return result
 
 
 _take = due.take
@@ -125,7 +125,7 @@ def _overlaps() -> Iterator[None]:
 
 
 @contextmanager
-def _instead(types: list[Any], faulty: type) -> Iterator[None]:
+def _use_type(types: list[Any], faulty: type) -> Iterator[None]:
     types.append(faulty)
     try:
         yield
@@ -134,15 +134,15 @@ def _instead(types: list[Any], faulty: type) -> Iterator[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Bug:
-    """`shown_by` is in what the simulator says of it: any other violation would prove nothing. `groups` of faults in
+class Mutant:
+    """`expected` is in what the simulator says of it: any other violation would prove nothing. `groups` of faults in
     which it shows, and how much else there is. Seeds from `first_seed` on are tried: one that shows it soon."""
 
     name: str
     # The rule that the bug breaks (see docs/consensus.md), or the check that it takes out.
     broken: str
-    planted: Callable[[], AbstractContextManager[Any]]
-    shown_by: str | tuple[str, ...]
+    patch: Callable[[], AbstractContextManager[Any]]
+    expected: str | tuple[str, ...]
     groups: tuple[str, ...]
     nodes: int = 3
     fault_s: float = 60.0
@@ -158,8 +158,8 @@ class Bug:
     in_bursts: bool = False
     read_pause_s: tuple[float, float] | None = None
 
-    def is_shown_by(self, violation: str) -> bool:
-        texts = (self.shown_by,) if isinstance(self.shown_by, str) else self.shown_by
+    def is_detected_by(self, violation: str) -> bool:
+        texts = (self.expected,) if isinstance(self.expected, str) else self.expected
         return any(text in violation for text in texts)
 
     @property
@@ -182,15 +182,15 @@ class Bug:
 
 
 def _log(faulty: type[RaftLog]) -> Callable[[], AbstractContextManager[Any]]:
-    return lambda: _instead(LOG_TYPES, faulty)
+    return lambda: _use_type(LOG_TYPES, faulty)
 
 
 _SURVIVE = "votes and entries survive a crash"
-BUGS = (
-    Bug(
+GENERAL_MUTANTS = (
+    Mutant(
         "never waits for the disk", _SURVIVE, _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")
     ),
-    Bug(
+    Mutant(
         "no checksums",
         _SURVIVE,
         lambda: mock.patch.object(log_records, "unpack_entry", _unchecked_entry),
@@ -200,15 +200,17 @@ BUGS = (
         log_keep_entries=10_000,
         first_seed=3,
     ),
-    Bug(
+    Mutant(
         "counts itself early",
         "a majority commits an entry",
         _log(CountsItselfEarly),
         "for committed: on the disks of",
         ("power", "slowness"),
     ),
-    Bug("forgets what is not committed", _SURVIVE, _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
-    Bug(
+    Mutant(
+        "forgets what is not committed", _SURVIVE, _log(ForgetsUncommitted), "than was committed", ("power", "crashes")
+    ),
+    Mutant(
         "an empty disk votes",
         "one vote a term",
         _log(AlwaysJoined),
@@ -217,14 +219,14 @@ BUGS = (
         every_s=(0.3, 1.5),
         first_seed=2,
     ),
-    Bug(
+    Mutant(
         "no fencing",
         "a fencing check removed",
-        lambda: mock.patch.object(acknowledge, "_settle", _settle_unfenced),
+        lambda: mock.patch.object(acknowledge, "_settle", _apply_report_unfenced),
         "under the made-up token",
         ("workers",),
     ),
-    Bug(
+    Mutant(
         "cancels without asking",
         "the compare-and-set of a cancel removed",
         lambda: mock.patch.dict(table._APPLY, {"cancel_job": _cancel_at_once}),
@@ -235,7 +237,7 @@ BUGS = (
         fault_s=12.0,
         first_seed=15,
     ),
-    Bug(
+    Mutant(
         "forgets request ids",
         "the idempotency key removed",
         lambda: mock.patch.object(idempotency_keys, "find", return_value=None),
@@ -243,7 +245,7 @@ BUGS = (
         ("crashes",),
         first_seed=6,
     ),
-    Bug(
+    Mutant(
         "overlaps anyway",
         "the look at what is unfinished removed",
         _overlaps,
@@ -254,7 +256,7 @@ BUGS = (
         favoured=("_create_batch",),
         first_seed=33,
     ),
-    Bug(
+    Mutant(
         "takes failures for successes",
         "the rule of a dependency removed",
         lambda: mock.patch.dict(new_edges.OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
@@ -263,7 +265,7 @@ BUGS = (
         client_pause_s=(0.1, 0.6),
         fault_s=25.0,
     ),
-    Bug(
+    Mutant(
         "removes what is under way",
         "retention's look at the state removed",
         lambda: mock.patch.object(retention, "is_finished", return_value=True),
@@ -271,7 +273,7 @@ BUGS = (
         (),
         retention=RetentionSettings(age_ms=1_000),
     ),
-    Bug(
+    Mutant(
         "removes what is young",
         "retention's look at the age removed",
         lambda: mock.patch.object(retention, "_end_ms", return_value=0),
@@ -279,7 +281,7 @@ BUGS = (
         (),
         retention=RetentionSettings(age_ms=30_000),
     ),
-    Bug(
+    Mutant(
         "runs with the new payload",
         "an update that does not keep the payload of what is under way",
         lambda: mock.patch.object(update, "_executions_using_job_payload", return_value=[]),
@@ -289,7 +291,7 @@ BUGS = (
         fault_s=20.0,
         first_seed=13,
     ),
-    Bug(
+    Mutant(
         "gives a key away",
         "the look at whose a key is removed",
         lambda: mock.patch.object(dedup, "_is_anothers", return_value=False),
@@ -299,7 +301,7 @@ BUGS = (
         fault_s=15.0,
         first_seed=11,
     ),
-    Bug(
+    Mutant(
         "forgets results",
         "what handlers return is not kept",
         lambda: mock.patch.object(acknowledge, "_keep_results"),
@@ -307,7 +309,7 @@ BUGS = (
         (),
         fault_s=20.0,
     ),
-    Bug(
+    Mutant(
         "leases beyond limits",
         "the look at what is leased under a limit removed",
         lambda: mock.patch.object(limits.Limits, "capacity", return_value=None),
@@ -316,7 +318,7 @@ BUGS = (
         client_pause_s=(0.02, 0.1),
         fault_s=30.0,
     ),
-    Bug(
+    Mutant(
         "leases too fast",
         "the look at a limit's bucket removed",
         lambda: mock.patch.object(limits, "content_at", lambda row, _now_ms: row.burst * limits.EXECUTION),
@@ -325,7 +327,7 @@ BUGS = (
         client_pause_s=(0.02, 0.1),
         fault_s=30.0,
     ),
-    Bug(
+    Mutant(
         "fires early",
         "the due time's check removed",
         lambda: mock.patch.object(due, "take", _take_early),

@@ -12,14 +12,18 @@ from raftsched.raft.elections import Elections
 from raftsched.raft.membership_changes import MembershipChanges
 from raftsched.raft.snapshot_receiver import Incoming
 from raftsched.raft.snapshots import Snapshots
-from tests.sim.mutants.general_mutants import Bug
+from tests.sim.mutants.general_mutants import Mutant
 
 # These faults need Raft's traffic, and little other work.
 _LIGHT = {"workers": 1, "client_pause_s": (1.0, 6.0)}
 
 
-def _without(guard: str, stock: Callable[..., Any], shown_by: str | tuple[str, ...], *groups: str, **more: Any) -> Bug:
-    return Bug(guard, "no guard", lambda: mock.patch.object(guards, guard, stock), shown_by, groups, **(_LIGHT | more))
+def _without(
+    guard: str, stock: Callable[..., Any], expected: str | tuple[str, ...], *groups: str, **more: Any
+) -> Mutant:
+    return Mutant(
+        guard, "no guard", lambda: mock.patch.object(guards, guard, stock), expected, groups, **(_LIGHT | more)
+    )
 
 
 _install = Snapshots._install
@@ -60,7 +64,7 @@ _LOST = ("deposed leader", "applied another entry", "a stale read")
 _STALE_ROUND = ("that has not begun", "a stale read")
 _READING = {"read_pause_s": (0.0, 1.0), "in_bursts": True, "client_pause_s": (0.5, 3.0)}
 
-GUARD_BUGS = (
+GUARD_MUTANTS = (
     _without("tells_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
     _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
     _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
@@ -70,7 +74,7 @@ GUARD_BUGS = (
     _without("known_entries", lambda *_: 0, _TRUNCATED, "connections", "slowness"),
     _without("proves_conflict", lambda _: True, _TRUNCATED, "connections", "slowness"),
     _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
-    Bug("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
+    Mutant("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
     _without("is_current_answer", lambda *_: True, "'s answer of term", "leaders", "connections", every_s=(0.1, 0.6)),
     _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
@@ -81,16 +85,16 @@ GUARD_BUGS = (
     _without("first_question", lambda _: 1, "a stale read", "restarts", first_seed=11, **_READING),
 )
 
-RAFT_BUGS = (
-    *GUARD_BUGS,
-    Bug(
+RAFT_MUTANTS = (
+    *GUARD_MUTANTS,
+    Mutant(
         "no pre-vote",
         "a timeout starts an election",
         lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._campaign),
         "wanted by [] alone",
         ("partitions",),
     ),
-    Bug(
+    Mutant(
         "changes members at once",
         "members change one at a time",
         _changing_at_once,
@@ -100,7 +104,7 @@ RAFT_BUGS = (
         every_s=(0.3, 2.0),
         client_pause_s=(1.0, 6.0),
     ),
-    Bug(
+    Mutant(
         "swallows snapshot errors",
         "a follower behind the log gets a snapshot",
         lambda: mock.patch.object(Snapshots, "_install", _install_or_pretend),

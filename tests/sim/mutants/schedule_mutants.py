@@ -20,38 +20,38 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Work
-from tests.sim.mutants.general_mutants import Bug
+from tests.sim.mutants.general_mutants import Mutant
 
-_tell = instances.notify
-_look = FireAhead.look
+_notify = instances.notify
+_scan = FireAhead.look
 
 
 def _outcome_key(downstream: bytes, work: Work) -> bytes:
     return downstream + keys.pack_id(work.instance) + keys.pack_id(work.job)
 
 
-def _tell_twice(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
+def _notify_twice(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
     """As instances.tell, for a second time as if it had not been told."""
-    steps, seen_ms = _tell(context, downstream, work)
+    steps, seen_ms = _notify(context, downstream, work)
     known = context.writer.get(context.tables.waits, _outcome_key(downstream, work))
     if known is not None:
         context.writer.delete(context.tables.waits, _outcome_key(downstream, work))
-        steps += _tell(context, downstream, work)[0]
+        steps += _notify(context, downstream, work)[0]
     return steps, seen_ms
 
 
-def _tell_once(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
+def _notify_once(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
     """As instances.tell, unless another end of the same job was told before."""
     if context.writer.get(context.tables.waits, _outcome_key(downstream, work)) is not None:
         return 1, 0
-    return _tell(context, downstream, work)
+    return _notify(context, downstream, work)
 
 
 def _is_terminal(row: bytes) -> bool:
     return ExecutionState(row[rows.EXECUTION_STATUS]) in IS_TERMINAL
 
 
-def _looks_back_never(_search: TickSearch, after_s: int) -> int:
+def _never_look_back(_search: TickSearch, after_s: int) -> int:
     return after_s
 
 
@@ -59,7 +59,7 @@ def _begin_of_window(_job_id: int, _window_ms: int, early_ms: int = 0) -> int:
     return -early_ms
 
 
-def _settled_now(context: ApplyContext, _job: bytes, _row: bytes) -> int:
+def _processed_until_now(context: ApplyContext, _job: bytes, _row: bytes) -> int:
     return context.now_ms
 
 
@@ -67,15 +67,15 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     return Taken.of(due.remove_named(context, id_columns.split(column, keys.DUE_BYTES)).items())
 
 
-def _look_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
-    return _look(ahead, shards, now_ms + 300, fire_runs=fire_runs)
+def _scan_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
+    return _scan(ahead, shards, now_ms + 300, fire_runs=fire_runs)
 
 
 @contextmanager
 def _ahead_too_early() -> Iterator[None]:
     """By nodes whose clocks are ahead."""
     with (
-        mock.patch.object(FireAhead, "scan", _look_early),
+        mock.patch.object(FireAhead, "scan", _scan_early),
         mock.patch.object(fire, "_take_ahead", _take_ahead),
     ):
         yield
@@ -94,21 +94,21 @@ def _patched(target: Any, name: str, *faulty: Any) -> Any:
     return lambda: mock.patch.object(target, name, *faulty)
 
 
-SCHEDULE_BUGS = (
-    Bug(
+SCHEDULE_MUTANTS = (
+    Mutant(
         "counts an upstream twice",
         "the look at what was counted removed",
-        _patched(instances, "notify", _tell_twice),
+        _patched(instances, "notify", _notify_twice),
         ("was not met by", "though each upstream counts once", "still waits, and all of"),
         (),
         client_pause_s=(0.05, 0.4),
         fault_s=12.0,
         favoured=("_create_dependent",),
     ),
-    Bug(
+    Mutant(
         "never revives",
         "a replay that is not told downstream",
-        _patched(instances, "notify", _tell_once),
+        _patched(instances, "notify", _notify_once),
         ("is or can be met by", "no completed run and no expected skip"),
         (),
         client_pause_s=(0.05, 0.4),
@@ -116,7 +116,7 @@ SCHEDULE_BUGS = (
         favoured=("_create_batch", "_create_dependent", "_replay"),
         first_seed=42,
     ),
-    Bug(
+    Mutant(
         "waits for ticks that are gone",
         "a calendar changes, and jobs wait for their ticks of before",
         _patched(restamp, "_restamp"),
@@ -127,7 +127,7 @@ SCHEDULE_BUGS = (
         favoured=("_create", "_change_calendar"),
         first_seed=6,
     ),
-    Bug(
+    Mutant(
         "deletes calendars in use",
         "the look at who uses a calendar removed",
         lambda: mock.patch.object(tick_versions.TickTableVersions, "is_calendar_used", return_value=False),
@@ -137,7 +137,7 @@ SCHEDULE_BUGS = (
         fault_s=30.0,
         first_seed=2,
     ),
-    Bug(
+    Mutant(
         "keeps ticks that are gone",
         "a calendar changes, and ticks are not evaluated anew",
         _patched(tick_versions.TickTableVersions, "calendar_changed"),
@@ -147,10 +147,10 @@ SCHEDULE_BUGS = (
         fault_s=10.0,
         favoured=("_create", "_change_calendar"),
     ),
-    Bug(
+    Mutant(
         "moves nothing to today",
         "the look at days before, from which ticks may have moved, removed",
-        _patched(TickSearch, "look_back_s", _looks_back_never),
+        _patched(TickSearch, "look_back_s", _never_look_back),
         ("than its calendars allow", "no completed run and no expected skip"),
         (),
         client_pause_s=(0.02, 0.1),
@@ -158,7 +158,7 @@ SCHEDULE_BUGS = (
         favoured=("_create_batch", "_change_calendar"),
         first_seed=18,
     ),
-    Bug(
+    Mutant(
         "carries out late copies",
         "the request id of a change forgotten",
         _forgetting_requests,
@@ -168,7 +168,7 @@ SCHEDULE_BUGS = (
         fault_s=12.0,
         favoured=("_pause", "_resume", "_send_late_copy"),
     ),
-    Bug(
+    Mutant(
         "carries out late copies beside jobs",
         "the request id of a change of calendars and limits forgotten",
         _forgetting_requests,
@@ -178,7 +178,7 @@ SCHEDULE_BUGS = (
         fault_s=12.0,
         favoured=("_create", "_change_calendar", "_delete_calendar", "_put_limit", "_send_late_copy"),
     ),
-    Bug(
+    Mutant(
         "removes dead letters",
         "retention's look at whether a dead letter was replayed removed",
         _patched(retention, "is_finished", _is_terminal),
@@ -187,7 +187,7 @@ SCHEDULE_BUGS = (
         fault_s=30.0,
         retention=RetentionSettings(age_ms=1_000),
     ),
-    Bug(
+    Mutant(
         "begins with its window",
         "a job with a jitter around its times fires before it is due",
         _patched(catalog, "job_jitter_ms", _begin_of_window),
@@ -197,17 +197,17 @@ SCHEDULE_BUGS = (
         fault_s=12.0,
         favoured=("_create_batch",),
     ),
-    Bug(
+    Mutant(
         "runs again when changed",
         "a job that has run early for a scheduled time is changed before that time",
-        _patched(update, "settled_until_ms", _settled_now),
+        _patched(update, "settled_until_ms", _processed_until_now),
         ("has several executions for", "a run of an occurrence that was recorded as skipped"),
         (),
         client_pause_s=(0.02, 0.1),
         fault_s=15.0,
         favoured=("_create", "_update", "_update"),
     ),
-    Bug(
+    Mutant(
         "goes ahead too early",
         "the due time's check of what is fired ahead of a backlog removed",
         _ahead_too_early,
@@ -220,7 +220,7 @@ SCHEDULE_BUGS = (
         has_bursts=True,
         first_seed=2,
     ),
-    Bug(
+    Mutant(
         "sweeps a profile in use",
         "interning does not tell the sweep under way",
         _patched(catalog.Catalog, "keep_profile", lambda _catalog, _key: None),

@@ -73,7 +73,7 @@ class StreamContext(CallContext):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class CallResult:
     """What a call came to: a response or an error; `index` is how far the node was when it answered."""
 
     response: Any = None

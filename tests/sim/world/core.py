@@ -23,11 +23,11 @@ WAKE_US = 30
 class SimEngine(Engine):
     """An engine on a disk of the simulation, watched."""
 
-    def __init__(self, config: NodeConfig, outside: EngineEnvironment, disk: Disk, witness: Witness) -> None:
+    def __init__(self, config: NodeConfig, environment: EngineEnvironment, disk: Disk, witness: Witness) -> None:
         self._store_type = partial(SimStore, disk=disk)
         self._machine_type = partial(SimMachine, witness=witness, disk=disk)
         self._log_type = partial(LOG_TYPES[-1], map_size=MAP_BYTES, cache_bytes=LOG_CACHE_BYTES)
-        super().__init__(config, outside)
+        super().__init__(config, environment)
         self._watch_truncations()
 
     def _watch_truncations(self) -> None:

@@ -26,12 +26,12 @@ class Connection:
         # An end is gone and the other could not be told: the next message that reaches it is answered by a reset.
         self.is_half_open = False
         # So many faults hold its messages back, as lost packets do until they are sent again. It does not break.
-        self._holds = 0
+        self._stalls = 0
         self._on_message: dict[int, Callable[[Any], None]] = {}
         self._on_lost: dict[int, Callable[[], None]] = {}
         # When the newest message to each party arrives, and those held up on the way.
         self._latest_us = {a: 0, b: 0}
-        self._held: dict[int, deque[Any]] = {a: deque(), b: deque()}
+        self._stalled: dict[int, deque[Any]] = {a: deque(), b: deque()}
 
     def listen(self, party: int, on_message: Callable[[Any], None], on_lost: Callable[[], None]) -> None:
         self._on_message[party] = on_message
@@ -74,34 +74,34 @@ class Connection:
         self.is_broken = True
         self._network.forget(self)
         for party in self.parties:
-            self._held[party].clear()
+            self._stalled[party].clear()
             on_lost = self._on_lost.get(party)
             if on_lost is not None:
                 self._network.timeline.after(self._network.rng.randint(*NOTICE_US), on_lost)
 
-    def hold(self) -> None:
-        self._holds += 1
+    def stall(self) -> None:
+        self._stalls += 1
 
-    def let_go(self) -> None:
+    def unstall(self) -> None:
         """Ends one hold, if there is any."""
-        self._holds = max(0, self._holds - 1)
+        self._stalls = max(0, self._stalls - 1)
         for party in self.parties:
             self.release(party, self.other(party))
 
     def _is_blocked(self, source: int, to: int) -> bool:
-        return self._holds > 0 or (source, to) in self._network.cuts
+        return self._stalls > 0 or (source, to) in self._network.cuts
 
     def release(self, source: int, to: int) -> None:
         """That direction is open again."""
-        held = self._held[to]
+        held = self._stalled[to]
         while held and not self._is_blocked(source, to) and not self.is_broken:
             self._hand_over(to, held.popleft())
 
     def _arrive(self, source: int, to: int, message: Any) -> None:
         if self.is_broken:
             return
-        if self._is_blocked(source, to) or self._held[to]:
-            self._held[to].append(message)
+        if self._is_blocked(source, to) or self._stalled[to]:
+            self._stalled[to].append(message)
         else:
             self._hand_over(to, message)
 
@@ -165,7 +165,7 @@ class Network:
 
         self.timeline.after(self.rng.randint(*GIVE_UP_US), give_up)
 
-    def mend(self, directions: Iterable[tuple[int, int]] | None = None) -> None:
+    def heal(self, directions: Iterable[tuple[int, int]] | None = None) -> None:
         """These directions, or all, are open again: what waited on the way arrives."""
         opened = sorted(self.cuts if directions is None else self.cuts & set(directions))
         self.cuts.difference_update(opened)

@@ -40,7 +40,7 @@ from raftsched.v1 import job_pb2, worker_pb2
 from tests.sim.actors.batch_calls import change_key, create_in_bulk, goes_in_bulk
 from tests.sim.checks.message_watch import take_watched
 from tests.sim.checks.witness import Witness
-from tests.sim.world.calls import Answer, CallContext, StreamContext
+from tests.sim.world.calls import CallContext, CallResult, StreamContext
 from tests.sim.world.clocks import SimClock
 from tests.sim.world.core import SimCore, SimEngine
 from tests.sim.world.disk import Disk, SimBackground
@@ -56,7 +56,7 @@ REMEMBERED_TERMS = 100
 
 
 class SimNode:
-    """See the faults for what can happen to it. `damaged`: its files were harmed, so they may be found corrupt."""
+    """See the faults for what can happen to it. `was_corrupted`: its files were harmed, so they may be found corrupt."""
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class SimNode:
         self.core: SimCore | None = None
         self.is_paused = False
         self.is_corrupt = False
-        self.damaged = self._had_joined = False
+        self.was_corrupted = self._had_joined = False
         self.lives = 0
         self.release = Release("today")
         self.fatal: Exception | None = None
@@ -112,7 +112,7 @@ class SimNode:
         return self.core is not None
 
     @property
-    def is_answering(self) -> bool:
+    def is_responsive(self) -> bool:
         return self.core is not None and not self.is_paused
 
     @property
@@ -129,9 +129,9 @@ class SimNode:
         return self.core is not None and self.core.engine.replica.is_leader
 
     @property
-    def has_joined_for_good(self) -> bool:
+    def has_durably_joined(self) -> bool:
         """Whether this node's disk counts: it has once held all that was committed, and says so on disk."""
-        if self.core is None or self.is_corrupt or self.damaged:
+        if self.core is None or self.is_corrupt or self.was_corrupted:
             return False
         log = self.core.engine.log
         with log._env.begin() as txn:
@@ -141,8 +141,12 @@ class SimNode:
 
     @property
     def disk_counts(self) -> bool:
-        """As `has_joined_for_good`, also while the node is down."""
-        return self.has_joined_for_good if self.is_up else self._had_joined and not self.damaged and not self.is_corrupt
+        """As `has_durably_joined`, also while the node is down."""
+        return (
+            self.has_durably_joined
+            if self.is_up
+            else self._had_joined and not self.was_corrupted and not self.is_corrupt
+        )
 
     def term_on_disk(self, index: int) -> int | None:
         """The term of an entry that this node's disk really holds; for one that was compacted away, 0."""
@@ -176,13 +180,16 @@ class SimNode:
         assert self.core is None
         self.lives += 1
         self._timeline.note("starts", self.number)
-        self._network_loop()
+        self._create_process_parts()
         try:
             engine = SimEngine(
-                replace(self._config, upgrade_hold=self.release.pins_level), self._outside(), self.disk, self._witness
+                replace(self._config, upgrade_hold=self.release.pins_level),
+                self._environment(),
+                self.disk,
+                self._witness,
             )
         except StoreCorrupt as error:
-            if not self.damaged:
+            if not self.was_corrupted:
                 raise Violation(f"node {self.number} finds its files corrupt: {error}") from error
             self.is_corrupt = True
             self._core.is_dead = True
@@ -190,10 +197,10 @@ class SimNode:
             self._timeline.note("finds its files corrupt", self.number)
             return
         # All of the log was checked: what was harmed in it is not in use any more.
-        self.damaged = False
+        self.was_corrupted = False
         self._core.open(engine)
         self.core = self._core
-        self._witness.born(self.number, term=engine.log.term, applied_index=engine.machine.applied_index)
+        self._witness.node_started(self.number, term=engine.log.term, applied_index=engine.machine.applied_index)
         gate = CoreGate(self.core)
         self._jobs, self._executions = JobService(gate, self.core.wall_ms), ExecutionService(gate)
         self._queues = QueueService(gate, self.core.wall_ms)
@@ -210,7 +217,7 @@ class SimNode:
         self._peers.start()
         self.wake(0)
 
-    def _network_loop(self) -> None:
+    def _create_process_parts(self) -> None:
         """What a life needs before its engine can be made."""
         self.loop = SimLoop(self._timeline)
         self._hub = WorkerHub(lambda relayed: core.relay_cancel(relayed))
@@ -227,10 +234,10 @@ class SimNode:
         self.log_work = SimBackground(self._timeline, self._rng, self.disk, partial(core.post, _nothing))
         self._snapshot_work = SimBackground(self._timeline, self._rng, self.disk, partial(core.post, _nothing))
         self._streams: dict[Connection, Any] = {}
-        self._calls: dict[object, Callable[[Answer], None]] = {}
+        self._calls: dict[object, Callable[[CallResult], None]] = {}
         self.fatal = None
 
-    def _outside(self) -> EngineEnvironment:
+    def _environment(self) -> EngineEnvironment:
         return EngineEnvironment(
             clock=self.clock,
             rng=random.Random(self._rng.random()),
@@ -257,7 +264,7 @@ class SimNode:
 
     def _end(self, *, commit: bool, loses_power: bool, core: SimCore) -> None:
         engine = core.engine
-        core.is_dead, self._had_joined = True, self.has_joined_for_good
+        core.is_dead, self._had_joined = True, self.has_durably_joined
         self.core = None
         self.is_paused = False
         self.clock.thaw()
@@ -268,13 +275,13 @@ class SimNode:
         self._streams.clear()
         calls, self._calls = self._calls, {}
         for lost in calls.values():
-            lost(Answer())
+            lost(CallResult())
         self.loop.kill()
         self._terms_on_disk = self._read_terms(engine.log)
         durable_index = self.disk.sure_index if loses_power else self.disk.newest_index
         durable_term = engine.log.durable_term
         engine.close(commit=commit)
-        self._witness.died(self.number, durable_term=durable_term, durable_index=durable_index)
+        self._witness.node_stopped(self.number, durable_term=durable_term, durable_index=durable_index)
         if loses_power and self.disk.lose_power(self._rng):
             self._timeline.note("newest commit undone", self.number)
         self.on_stopped()
@@ -286,7 +293,7 @@ class SimNode:
         self.disk.empty()
         self.lost_terms |= self._terms_on_disk.items()
         self._terms_on_disk = {}
-        self.damaged = self.is_corrupt = self._had_joined = False
+        self.was_corrupted = self.is_corrupt = self._had_joined = False
         self._witness.emptied(self.number)
 
     def pause(self) -> None:
@@ -336,8 +343,8 @@ class SimNode:
             wait_s = core.round()
         except Violation:
             raise
-        except Exception as error:  # noqa: BLE001  judged by `_stop_for_good`
-            self._stop_for_good(error, core)
+        except Exception as error:  # noqa: BLE001  judged by `_stop_on_error`
+            self._stop_on_error(error, core)
             return
         if self.loop.errors:
             raise Violation(f"node {self.number}'s event loop: {self.loop.errors[0]}")
@@ -348,12 +355,12 @@ class SimNode:
         self._busy_until_us = self._timeline.now_us + self._rng.randint(*self._round_us)
         self.wake(int(wait_s * SECOND_US))
 
-    def _stop_for_good(self, error: Exception, core: SimCore) -> None:
+    def _stop_on_error(self, error: Exception, core: SimCore) -> None:
         """A fatal error ends the process; it must have a cause among the faults."""
         self._timeline.note("stops for good", self.number, type(error).__name__)
         is_disk = isinstance(error, lmdb.Error | OSError) and self.disk.has_failed
-        is_damage = isinstance(error, StoreCorrupt | lmdb.Error) and self.damaged
-        if not is_disk and not is_damage:
+        is_corruption = isinstance(error, StoreCorrupt | lmdb.Error) and self.was_corrupted
+        if not is_disk and not is_corruption:
             raise Violation(f"node {self.number} stopped: {type(error).__name__}: {error}") from error
         self.fatal = error
         self._end(commit=False, loses_power=False, core=core)
@@ -361,7 +368,7 @@ class SimNode:
     def _find_divergence(self, core: SimCore) -> None:
         """The node has found that its state is wrong: it must have a cause too, and the disk is replaced."""
         self._timeline.note("finds its state wrong", self.number)
-        if not self.damaged:
+        if not self.was_corrupted:
             raise Violation(f"node {self.number} finds its state wrong")
         self.is_corrupt = True
         self._end(commit=False, loses_power=False, core=core)
@@ -384,13 +391,13 @@ class SimNode:
         return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def core_stopped(self, error: BaseException | None) -> None:
-        """Fatal errors end the life in `_stop_for_good`."""
+        """Fatal errors end the life in `_stop_on_error`."""
 
     # --- who connects -----------------------------------------------------------------------------------------------
 
     def _accept_peer(self, to: int, connection: Connection) -> bool:
         other = self._find(to)
-        if not other.is_answering or not other._peers.release.is_compatible_with(self._peers.release):
+        if not other.is_responsive or not other._peers.release.is_compatible_with(self._peers.release):
             return False
         if not other._peers.welcomes(self.number, self._peers.own_index):
             self._peers.refused(to, other._peers.index)
@@ -428,8 +435,8 @@ class SimNode:
             self._streams.pop(connection, None)
             connection.end(self.number)
 
-    def serve(self, method: str, request: Message, deadline_s: float, answer: Callable[[Answer], None]) -> None:
-        """A unary call. `answer` is called once; with nothing in it when the node died meanwhile."""
+    def serve(self, method: str, request: Message, deadline_s: float, respond: Callable[[CallResult], None]) -> None:
+        """A unary call. `respond` is called once; with nothing in it when the node died meanwhile."""
         calls: dict[str, Callable[..., Awaitable[Any]]] = {
             "create": self._create,
             "batch": self._jobs.BatchCreateJobs,
@@ -464,16 +471,16 @@ class SimNode:
         }
         context = CallContext(self.loop, deadline_s)
         key = object()
-        self._calls[key] = answer
+        self._calls[key] = respond
 
         async def run() -> None:
             try:
                 check_on_arrival(request)
-                found = Answer(response=await calls[method](request, context))
+                found = CallResult(response=await calls[method](request, context))
             except RaftschedError as error:
-                found = Answer(error=error)
+                found = CallResult(error=error)
             if self._calls.pop(key, None) is not None:
-                answer(found)
+                respond(found)
 
         self.loop.create_task(run())
 

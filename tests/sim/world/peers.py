@@ -40,7 +40,7 @@ class SimPeers(PeerTransport):
         self._trying: set[int] = set()
         self._is_started = False
         self._connected: set[int] = set()
-        self._outbox: list[tuple[int, bytes]] = []
+        self._send_buffer: list[tuple[int, bytes]] = []
         self._out: dict[int, Connection] = {}
         self._in: dict[int, Connection] = {}
         self._is_dead = False
@@ -164,11 +164,11 @@ class SimPeers(PeerTransport):
         if report := self.report_for(node.number):
             message.report = report
         self.on_sent(self.node_id, node.number, message)
-        self._outbox.append((node.number, message.SerializeToString()))
+        self._send_buffer.append((node.number, message.SerializeToString()))
         return True
 
     def flush(self) -> None:
-        batch, self._outbox = self._outbox, []
+        batch, self._send_buffer = self._send_buffer, []
         for number, data in batch:
             connection = self._out.get(number)
             if connection is not None:

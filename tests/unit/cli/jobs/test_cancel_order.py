@@ -37,7 +37,7 @@ def test_no_tick_starts_that_is_queued_behind_a_predecessor(tmp_path: Path, line
         for successor in ("a",) if line.startswith("workflow") else ("a", "b"):
             client.trigger(successor)
         code, output = wire.run(line)
-        wire.node.settle()
+        wire.node.run_until_idle()
         assert code == 0, output
         assert not [one for one in client.find_executions() if one.state != "CANCELLED"]
         assert client.trigger(client.create("h", cron="@yearly").id).execution_id == 2
