@@ -1,1 +1,1 @@
-"""The proof that raftsched does what it says: tests/unit mirrors src, tests/cluster runs real processes."""
+"""The test suite: tests/unit mirrors src, and tests/cluster runs real processes. README.md lists the other parts."""

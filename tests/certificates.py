@@ -1,4 +1,4 @@
-"""An authority and its certificates for tests, made by `raftsched certs`."""
+"""Creates a CA and its certificates for tests, with `raftsched certs`."""
 
 import ssl
 from pathlib import Path

@@ -1,13 +1,13 @@
-"""Decides whether what workers ran is what the cluster had accepted: runs against schedules, after the fact.
+"""Checks after a test that the workers ran exactly the jobs that the cluster had accepted, at the right times.
 
-The checker knows neither the cluster nor the workers. It is given what was accepted (Accepted), what workers wrote down
-as they ran it (Run), and what the cluster says became of it (Completion, Skip), and it yields findings.
+The cluster tests, the simulator and the benchmarks use this checker, which depends on neither nodes nor workers. Its
+inputs are the created jobs (Accepted), the workers' logs (Run) and the cluster's records (Completion, Skip). Its output
+is a Report with one Finding for each violation.
 
-A target is a time at which a job must run. It needs a completed run of its own that started within
-[target, target + allowance], or a recorded skip whose reason the test expects. Runs that name their occurrence
-can serve that occurrence alone. The others are matched greedily in order of time: all windows of one job are equally
-long, hence ordered by their start and by their end alike, so the earliest run that fits a target can be given to it
-without loss, and greedy is exact.
+A target is a time at which a job must run. Each target needs a separate completed run that started within [target,
+target + allowance], or a recorded skip with an expected reason. A run that knows its scheduled time can match only that
+target. The other runs, called anonymous, are matched greedily in time order. The greedy match is optimal because all
+windows of one job have the same length.
 """
 
 from collections import Counter, defaultdict
@@ -20,37 +20,38 @@ from enum import Enum
 class Accepted:
     """A job that a test created, with the times at which it must and may run.
 
-    `key` is the test's own name for the job, which its payload carries: known even when the create was never confirmed.
+    `key` is the test's name for the job. The payload carries it, so it is known even if the create was never confirmed.
     """
 
     key: str
     targets_ms: Sequence[int]
-    # May run, need not: ticks that raced with the create or the cancel.
+    # Times at which the job may run but need not, such as ticks that raced with the create or the cancel.
     optional_targets_ms: Sequence[int] = ()
-    # Of both, those that are no ticks of its schedule, so that no range of skipped ticks holds them.
+    # The targets, required or optional, that are not ticks of the schedule. A range of skipped ticks never covers them.
     beside_schedule_ms: frozenset[int] = frozenset()
-    # Of the optional ones, those that a range of skipped ticks may count or not.
+    # The optional targets that the count of a range of skipped ticks may or may not include.
     unsure_ms: frozenset[int] = frozenset()
-    # These may have been skipped first and run later, since somebody asked for it.
+    # The targets of a backfill. Such a target may be recorded as skipped and still run later.
     backfilled_ms: frozenset[int] = frozenset()
-    # False: the create's outcome is unknown, so that every target is optional.
+    # False if the create's outcome is unknown, which makes every target optional.
     confirmed: bool = True
-    # When a cancel was asked for and when it was confirmed, by the clock of the test. Targets from the first on are
-    # optional; those shortly before it that may have raced with it belong to the optional ones.
+    # When a cancel was requested and when it was confirmed, by the test's clock. Targets from the request on are
+    # optional. The test must list earlier targets that may have raced with the cancel in `optional_targets_ms`.
     cancel_requested_ms: int | None = None
     cancel_confirmed_ms: int | None = None
-    # Reasons for which an occurrence may have been skipped instead.
+    # The skip reasons that are acceptable in place of a run.
     expected_skips: frozenset[str] = frozenset()
-    # True: the handler is meant to fail, so that a failed run fulfils a target too.
+    # True if the handler is meant to fail. A failed run then fulfils a target too.
     fails: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One call of a handler, as the worker process itself wrote it down.
+    """One call of a handler, as the worker process logged it.
 
-    `ended_ms` is None when the process died or was cancelled first. The four after `process` are None where a handler
-    cannot know them. `put_off`: it asked to be run again later, which uses no attempt.
+    `ended_ms` is None if the process died or the handler was cancelled. `scheduled_for_ms`, `attempt`, `execution` and
+    `token` are None if the handler cannot know them. `snoozed` means that the handler asked to run again later, which
+    uses no attempt.
     """
 
     key: str
@@ -71,7 +72,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Completion:
-    """A completion that the cluster accepted. Confirming the same one twice makes equal objects, hence one."""
+    """A completion that the cluster accepted. Two confirmations of one completion are equal, and count once."""
 
     key: str
     scheduled_for_ms: int
@@ -81,7 +82,7 @@ class Completion:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """Occurrences that the cluster recorded as not run: `count` of them, from the first to the last."""
+    """`count` occurrences from `first_ms` to `last_ms`, inclusive, that the cluster recorded as skipped."""
 
     key: str
     first_ms: int
@@ -91,7 +92,7 @@ class Skip:
 
 
 class Kind(Enum):
-    """What can be wrong."""
+    """The kinds of violation that the checker reports."""
 
     UNMATCHED_TARGET = "no completed run and no expected skip for a target"
     EARLY_RUN = "a run before its time"
@@ -117,7 +118,7 @@ class Finding:
 
 @dataclass(slots=True)
 class Report:
-    """What the checker found; counts are over all jobs."""
+    """The checker's findings, and counts over all jobs."""
 
     findings: list[Finding] = field(default_factory=list)
     targets: int = 0
@@ -145,9 +146,10 @@ class Report:
 
 
 def match(targets_ms: Iterable[int], starts_ms: Iterable[int], allowance_ms: int) -> list[int]:
-    """Gives each target a distinct start within [target, target + allowance_ms]; returns the targets that got none.
+    """Matches each target with a distinct start within [target, target + allowance_ms], and returns the unmatched
+    targets.
 
-    As few as possible are left over.
+    No other matching leaves fewer targets unmatched.
     """
     starts = sorted(starts_ms)
     unmatched = []
@@ -172,11 +174,11 @@ def check(
     skips: Iterable[Skip] = (),
     lost_leases: Mapping[str, int] | None = None,
 ) -> Report:
-    """Checks runs against what was accepted.
+    """Checks the runs against the accepted jobs, and returns the report.
 
-    `read_ms` is when the runs were collected: a target whose allowance was not over then is optional.
-    `lost_leases` counts the leases of each job that ended without an answer of their worker; None: extra runs are
-    counted, not bounded.
+    `read_ms` is when the runs were collected. A target is optional if its allowance had not ended by then.
+    `lost_leases` counts, for each job, the leases that ended without a report from the worker. Each lost lease permits
+    one extra run. With None, any number of extra runs is permitted.
     """
     accepted = {job.key: job for job in jobs}
     runs_of: defaultdict[str, list[Run]] = defaultdict(list)
@@ -211,7 +213,7 @@ def _check_completions(completions: Iterable[Completion], report: Report) -> Non
 
 
 class _JobCheck:
-    """The check of one job."""
+    """Checks the runs and skips of one job, and adds the results to `report`."""
 
     def __init__(
         self, job: Accepted, runs: list[Run], skips: list[Skip], allowance_ms: int, read_ms: int, report: Report
@@ -261,7 +263,7 @@ class _JobCheck:
             self._found(Kind.RUN_AFTER_CANCEL, f"{_describe(run)}, cancelled at {cancelled_ms}")
 
     def _check_leases(self) -> None:
-        """A fencing token belongs to one lease, and one lease is one run."""
+        """Checks that no execution ran twice under one fencing token."""
         leases = Counter((run.execution, run.token) for run in self.runs if run.token is not None)
         for (execution, token), count in leases.items():
             if count > 1:
@@ -313,7 +315,9 @@ class _JobCheck:
             self._found(Kind.UNMATCHED_TARGET, f"{target}; near it: {'; '.join(near[:5]) or 'nothing'}")
 
     def _usable_starts(self) -> tuple[dict[int, list[int]], list[int]]:
-        """Starts of the runs that may fulfil a target: by the occurrence they name, and those that name none."""
+        """Returns the start times of the runs that can fulfil a target: by scheduled time, and those of
+        anonymous runs.
+        """
         named: defaultdict[int, list[int]] = defaultdict(list)
         anonymous = []
         for run in self.runs:
@@ -329,8 +333,8 @@ class _JobCheck:
         return run.scheduled_for_ms == target or 0 <= run.started_ms - target <= 2 * self.allowance_ms
 
     def _extra_runs(self) -> int:
-        """Runs beyond one for each occurrence and attempt."""
-        # Those that were put off are not beyond anything.
+        """Counts the duplicate runs: all but the first run of each attempt at each occurrence."""
+        # A snoozed run repeats its attempt on purpose, so it is not a duplicate.
         counted = [run for run in self.runs if not run.put_off]
         named = Counter((run.scheduled_for_ms, run.attempt) for run in counted if run.scheduled_for_ms is not None)
         extra = sum(count - 1 for count in named.values())

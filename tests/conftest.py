@@ -25,7 +25,10 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Modules and collected tests live to the end. A full garbage collection would walk them all, for 0.2 s."""
+    """Freezes the garbage collector's objects after test collection.
+
+    They live to the end, and each scan takes 0.2 s.
+    """
     gc.disable()
     try:
         return (yield)

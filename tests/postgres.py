@@ -1,4 +1,4 @@
-"""A PostgreSQL server of a test's own, with the default limit of 100 connections."""
+"""Starts a temporary PostgreSQL server for tests, with the default limit of 100 connections."""
 
 import contextlib
 import os
@@ -22,7 +22,7 @@ _ACCOUNT_UNDER_ROOT = "nobody"
 
 
 class Postgres:
-    """Listens only on a socket in `directory`, which is its host for clients."""
+    """A server that listens only on a Unix socket in `directory`. Clients pass that directory as the host."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -50,7 +50,7 @@ class Postgres:
         until(answers, "PostgreSQL answers")
 
     def stop(self) -> None:
-        """Ends all connections, as a restart by the system does."""
+        """Stops the server with a fast shutdown, which closes all connections, as a restart of the service does."""
         if self._server is not None:
             self._server.send_signal(signal.SIGINT)
             self._server.wait(DEADLINE_S)
@@ -60,7 +60,7 @@ class Postgres:
         return psycopg.connect(host=str(self.directory), user=USER, dbname=database, autocommit=True)
 
     def url(self, database: str) -> str:
-        """For SQLAlchemy."""
+        """Returns the database's URL for SQLAlchemy."""
         return f"postgresql+psycopg://{USER}@/{database}?host={self.directory}"
 
     def _run(self, program: str, *options: str) -> subprocess.Popen[bytes]:

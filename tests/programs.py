@@ -6,7 +6,7 @@ import pytest
 
 
 def require_program(name: str, advice: str = "on Debian, .ci/tools installs it") -> str:
-    """The program's path. Without the program, the test is skipped."""
+    """Returns the program's path. Skips the test if the program is not on PATH."""
     path = shutil.which(name)
     if path is None:
         pytest.skip(f"{name} is not installed; {advice}")

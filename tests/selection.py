@@ -31,9 +31,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def quick_sample(items: list[pytest.Item]) -> list[pytest.Item]:
-    """The repository's checks, then the first case of each file's first functions. Files begin with the common cases.
+    """Returns the repository checks, and the first case of the first few test functions in each other file.
 
-    Tests that start a cluster or draw examples take too long.
+    Files begin with their common cases. Cluster tests and property tests are left out, because they take too long.
     """
     cases: dict[Path, dict[str, pytest.Item]] = defaultdict(dict)
     for item in items:
@@ -44,10 +44,12 @@ def quick_sample(items: list[pytest.Item]) -> list[pytest.Item]:
 
 
 def slow_first(items: list[pytest.Item], processes: int) -> list[pytest.Item]:
-    """Begins each process's share with whole directories of slow tests, and fills it up with unit tests.
+    """Orders the tests so that each xdist process starts with whole directories of slow tests, and ends with unit
+    tests.
 
-    xdist cuts the list into equal shares, and an idle process takes from the end of another's. Tests that wait for
-    nodes then run beside tests that compute, and a directory's browser or cluster is rarely started twice.
+    xdist cuts the list into equal chunks, and an idle process steals tests from the end of another's chunk. Tests that
+    wait for nodes then run concurrently with CPU-bound tests, and a directory's browser or cluster is rarely started
+    twice.
     """
     directories: dict[str, list[pytest.Item]] = defaultdict(list)
     for item in items:

@@ -1,4 +1,4 @@
-"""The one way in which tests wait: for a condition, with a deadline that a slow machine can stretch.
+"""Helpers with which tests wait for a condition, with a deadline that can be scaled up for a slow machine.
 
 Workers of earlier releases load this module too, so it imports only the standard library.
 """
@@ -12,7 +12,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-# Multiplies every deadline.
+# This factor multiplies every deadline.
 PATIENCE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
 
 _UNNAMED = "the condition holds"
@@ -28,13 +28,16 @@ class DeadlinePassed(AssertionError):
 def until(
     condition: Callable[[], T | None], what: str = _UNNAMED, deadline_s: float = _USUAL_S, every_s: float = 0.05
 ) -> T:
-    """Asks until the answer is true, and returns it. Raises DeadlinePassed after `deadline_s` times the patience."""
+    """Polls `condition` until it returns a true value, and returns that value.
+
+    Raises DeadlinePassed, which quotes `what`, after `deadline_s` times TIMEOUT_SCALE.
+    """
     began_s = time.monotonic()
     while not (answer := condition()):
         waited_s = time.monotonic() - began_s
         if waited_s > deadline_s * PATIENCE:
             raise _too_late(what, deadline_s, answer)
-        # Questions take the nodes' time, so a long wait asks less often.
+        # Polling puts load on the nodes, so the interval grows during a long wait.
         time.sleep(min(max(every_s, waited_s / 10), 4 * every_s))
     return answer
 
@@ -61,7 +64,10 @@ async def eventually(
 
 
 def let_last(_fault: str, seconds: float) -> None:
-    """Returns when the fault has lasted so long. Its length is part of the fault, so patience leaves it alone."""
+    """Sleeps so that a fault, which the first argument describes, lasts for `seconds`.
+
+    The duration is part of the test case, so TIMEOUT_SCALE does not apply.
+    """
     time.sleep(seconds)
 
 

@@ -1,4 +1,4 @@
-"""A receiver of webhooks on loopback, which verifies each message with the reference library of Standard Webhooks."""
+"""A webhook receiver on loopback, which verifies each message with the reference library of Standard Webhooks."""
 
 import threading
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from raftsched.client import new_webhook_secret
 
 
 class Receiver(ThreadingHTTPServer):
-    """Answers with the statuses in `answers`, and then with `usual_answer`."""
+    """Responds with the HTTP statuses in `statuses`, one a request, and then with `default_status`."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
@@ -21,7 +21,7 @@ class Receiver(ThreadingHTTPServer):
         self.secret = new_webhook_secret()
         self.answers: list[int] = []
         self.usual_answer = 204
-        # Headers of every answer.
+        # These headers are added to every response.
         self.headers: dict[str, str] = {}
         # The target and the Proxy-Authorization of each request: the receiver can also stand in for a proxy.
         self.targets: list[tuple[str, str | None]] = []

@@ -1,6 +1,7 @@
-"""The public gRPC API as these tests call it: blocking, any node, blind retries under one request id.
+"""A blocking client of the public gRPC API for the cluster tests. It retries a call on any node, with the same request
+id.
 
-It is written on the bare stubs and not on raftsched.client, so that what a test proves is proved of the server.
+It uses the generated stubs instead of raftsched.client, so that the SDK cannot hide a fault of the server.
 """
 
 import itertools
@@ -29,12 +30,12 @@ T = TypeVar("T")
 
 RETRYABLE = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED}
 
-# A node that gave no answer is not asked again so soon when others can be.
+# After a failed call, the client avoids that node for this long, unless all other nodes have failed too.
 SIT_OUT_S = 5.0
 
 
 def error_of(error: grpc.RpcError) -> tuple[grpc.StatusCode, str, list[str]]:
-    """Status code, ErrorInfo reason and the fields named in BadRequest of a refused call."""
+    """Returns a failed call's status code, its ErrorInfo reason, and the fields that its BadRequest detail names."""
     status = rpc_status.from_call(error)
     reason, fields = "", []
     for detail in [] if status is None else status.details:
@@ -47,12 +48,12 @@ def error_of(error: grpc.RpcError) -> tuple[grpc.StatusCode, str, list[str]]:
 
 
 class Node:
-    """Stubs of one node."""
+    """A gRPC channel to one node, with the stubs of its services."""
 
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None) -> None:
         self.address = address
         self.sits_out_until = 0.0
-        # Without its own pool of subchannels a test would see the backoff of a node that another test killed.
+        # gRPC's global subchannel pool would pass on the reconnect backoff of a node that another test killed.
         options = [
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.enable_http_proxy", 0),
@@ -72,7 +73,7 @@ class Node:
         self.workflows = workflow_pb2_grpc.WorkflowServiceStub(self.channel)
 
     def status(self, timeout_s: float = 2.0, *, linearizable: bool = False) -> cluster_pb2.GetStatusResponse | None:
-        """None when the node does not answer."""
+        """Returns the node's status, or None if the call fails with a retryable error."""
         request = cluster_pb2.GetStatusRequest(read={"linearizable": True} if linearizable else None)
         try:
             return self.cluster.GetStatus(request, timeout=timeout_s * PATIENCE)
@@ -82,7 +83,7 @@ class Node:
             raise
 
     def retire(self) -> None:
-        """Calls that any node will do for do not go here any more."""
+        """Stops `Api` from choosing this node for a call. A test can still call the node directly."""
         self.sits_out_until = float("inf")
 
     def close(self) -> None:
@@ -90,13 +91,13 @@ class Node:
 
 
 class Api:
-    """Calls that go on over the nodes until one answers or the deadline passes."""
+    """Makes calls to a cluster, and fails over between its nodes until one responds or the deadline passes."""
 
     def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None) -> None:
         self._credentials = credentials
         self.nodes = [Node(address, credentials) for address in addresses]
         self._turn = itertools.count()
-        # Attempts that failed and were tried again, by their status code.
+        # Counts the failed attempts that were retried, by status code.
         self.retried: Counter[str] = Counter()
 
     def close(self) -> None:
@@ -107,7 +108,10 @@ class Api:
         self.nodes.append(Node(address, self._credentials))
 
     def call(self, attempt: Callable[[Node], T], deadline_s: float = 40.0, node: Node | None = None) -> T:
-        """Tries nodes in turn (or `node` alone). Raises what a node refused, or the last failure when time is up."""
+        """Calls `attempt` with each node round-robin, or only with `node`, and returns the first response.
+
+        Raises a non-retryable error at once, and a retryable error after the deadline.
+        """
         deadline = time.monotonic() + deadline_s * PATIENCE
         while True:
             chosen = node or self._next_node()
@@ -121,7 +125,7 @@ class Api:
             time.sleep(0.05)
 
     def _next_node(self) -> Node:
-        """In turn, those that failed lately left out as long as there are others."""
+        """Picks a node round-robin. Skips the nodes that failed recently, unless all of them did."""
         now = time.monotonic()
         usable = [node for node in self.nodes if node.sits_out_until < now] or self.nodes
         return usable[next(self._turn) % len(usable)]
@@ -146,7 +150,7 @@ class Api:
         return self.call(lambda n: n.jobs.CancelJob(request, timeout=10 * PATIENCE), node=node).job
 
     def executions(self, job_id: int) -> list[execution_pb2.Execution]:
-        """All executions of the job, oldest first, linearizable."""
+        """Returns all executions of the job, oldest first, from linearizable reads."""
 
         def fetch(token: str) -> tuple[Sequence[execution_pb2.Execution], str]:
             request = execution_pb2.ListExecutionsRequest(

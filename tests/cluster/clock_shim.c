@@ -1,5 +1,5 @@
-// Preloaded into processes whose time of day a test sets: adds the seconds that a shared file holds to every reading
-// of the real-time clock, and takes them off again from deadlines on that clock, which the kernel waits for.
+// An LD_PRELOAD library that shifts a process's wall clock; see clocks.py. It adds the offset in a shared file to every
+// reading of the real-time clock, and subtracts it from absolute deadlines on that clock before the kernel gets them.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -15,11 +15,11 @@
 #include <sys/time.h>
 #include <time.h>
 
-// No machine has been up for so long: a deadline beyond it is on the real-time clock, one before it on the monotonic.
+// No machine has this uptime. A larger deadline is therefore on the real-time clock, and a smaller on the monotonic.
 enum { LONGEST_UPTIME_S = 1000000000 };
 
-static const int64_t right = 0;
-static volatile const int64_t *offset_s = &right;
+static const int64_t no_offset = 0;
+static volatile const int64_t *offset_s = &no_offset;
 
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
@@ -27,7 +27,7 @@ __attribute__((constructor)) static void open_offset(void) {
     const char *path = getenv("RAFTSCHED_TEST_CLOCK");
     int file = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
     if (file < 0) abort();
-    void *shared = mmap(NULL, sizeof right, PROT_READ, MAP_SHARED, file, 0);
+    void *shared = mmap(NULL, sizeof no_offset, PROT_READ, MAP_SHARED, file, 0);
     if (shared == MAP_FAILED) abort();
     offset_s = shared;
 }

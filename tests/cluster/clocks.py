@@ -1,7 +1,7 @@
-"""Clocks of processes that tests set while they run: the time of day, not the monotonic clock.
+"""Lets a test shift the wall clock of a running process. The monotonic clock is not affected.
 
-A small library that is compiled here and preloaded does it. libfaketime, which could, slows processes with as many
-threads as gRPC has so much that no cluster of them elects a leader.
+The shift comes from clock_shim.c, which is compiled on first use and loaded with LD_PRELOAD. libfaketime is no option:
+it slows a process with gRPC's many threads so much that the cluster never elects a leader.
 """
 
 import functools
@@ -25,7 +25,7 @@ CLOCK_VARIABLE = "RAFTSCHED_TEST_CLOCK"
 
 @functools.cache
 def _objection() -> str:
-    """Why clocks cannot be set here; empty when they can."""
+    """Returns why clocks cannot be shifted on this machine, or "" if they can."""
     _, objection = compiled(SOURCE)
     if objection:
         return objection
@@ -42,13 +42,13 @@ def _objection() -> str:
 
 
 def require_clocks() -> None:
-    """Skips the test where they cannot be set."""
+    """Skips the test if clocks cannot be shifted on this machine."""
     if reason := _objection():
         pytest.skip(reason)
 
 
 class Clock:
-    """Belongs to the processes that have its `environment`; right at first."""
+    """The wall clock of the processes that are started with `environment`. Its offset is zero at first."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
@@ -61,11 +61,11 @@ class Clock:
         return {
             "LD_PRELOAD": str(library),
             CLOCK_VARIABLE: str(self._file),
-            # So that what workers write down is by the right clock.
+            # Workers use this variable to log their runs by the machine's real clock.
             BOOT_VARIABLE: str(time.time_ns() - time.monotonic_ns()),
         }
 
     def set_off(self, seconds: int) -> None:
-        """From now on it is so far ahead of the machine's; behind when negative."""
+        """Sets the clock `seconds` ahead of the machine's clock, or behind it if `seconds` is negative."""
         with self._file.open("r+b", buffering=0) as shared:
             shared.write(struct.pack("=q", seconds))

@@ -1,4 +1,4 @@
-"""The commands an operator types, run in this process against a cluster of the tests."""
+"""Runs `raftsched` commands inside the test process, against a test cluster."""
 
 import json
 from collections.abc import Iterable
@@ -12,7 +12,7 @@ from raftsched.cli.main import main
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a command ended, and all that it printed."""
+    """A command's exit code, and its stdout and stderr together."""
 
     exit_code: int
     output: str
@@ -23,7 +23,7 @@ class Outcome:
 
 
 def command(*arguments: object, nodes: Iterable[str] = (), exit_code: int | None = 0) -> Outcome:
-    """Runs `raftsched ARGUMENTS`; `nodes` are addresses for --node. Requires `exit_code` unless that is None."""
+    """Runs `raftsched ARGUMENTS` with a --node option for each of `nodes`. Asserts `exit_code`, unless it is None."""
     given = [*map(str, arguments), *(f"--node={address}" for address in nodes)]
     result = CliRunner().invoke(main, given)
     if exit_code is not None:

@@ -1,4 +1,4 @@
-"""Fixtures of the tests with real processes: a cluster for one test, and one that the gentle tests of a run share."""
+"""Fixtures of the cluster tests: a cluster for a single test, a cluster that tests without faults share, PostgreSQL."""
 
 import uuid
 from collections.abc import Callable, Generator, Iterator
@@ -33,7 +33,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes of this test alone. When it passed, they must be alike."""
+    """A new cluster of three nodes. At teardown, the nodes must have equal digests."""
     cluster = Cluster(tmp_path / "cluster")
     try:
         yield cluster.start()
@@ -53,7 +53,10 @@ def _shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 @pytest.fixture
 def calm_cluster(_shared_cluster: Cluster) -> Iterator[Cluster]:
-    """Three nodes without workers, for tests that do them no harm. After each of these the nodes live and are alike."""
+    """Three nodes without workers, shared by the tests that inject no faults.
+
+    After each test, all nodes must be alive and have equal digests.
+    """
     yield _shared_cluster
     for node in _shared_cluster.nodes.values():
         node.require_alive()

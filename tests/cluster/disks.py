@@ -1,7 +1,7 @@
-"""Disks of their own for nodes: small file systems that can be full, and that can lose power.
+"""Gives a node a small file system, which a test can fill up or put through a power loss. Needs root.
 
-Each is an ext4 in a file. To lose power is the shutdown of the file system without a flush of its journal: what was
-not synced by then is not read again after the next mount, as after a crash of the machine.
+Each disk is an ext4 image on a loop device. A power loss shuts the file system down without flushing its journal.
+Unsynced writes are then missing after the next mount, as after a crash of the machine.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ _COMMANDS = ("mkfs.ext4", "mount", "umount", "losetup")
 
 
 class NoDisks(Exception):
-    """This machine or user cannot have them; the message says why."""
+    """This machine or user cannot create or mount a disk image. The message says why."""
 
 
 def _run(*command: str) -> str:
@@ -40,7 +40,7 @@ def _run(*command: str) -> str:
 
 @functools.cache
 def _objection() -> str:
-    """Why there can be no such disks here; empty when there can."""
+    """Returns why test disks are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
         return "mounting a disk needs root"
     if missing := [command for command in _COMMANDS if shutil.which(command) is None]:
@@ -61,13 +61,13 @@ def _objection() -> str:
 
 
 def require_disks() -> None:
-    """Skips the test where they are not to be had."""
+    """Skips the test if test disks are unavailable on this machine."""
     if reason := _objection():
         pytest.skip(reason)
 
 
 class Disk:
-    """A file system of so many mebibytes below `directory`, mounted at `path` until `close`. Raises NoDisks."""
+    """A file system in an image below `directory`, mounted at `path` until `close`. Raises DisksUnavailable."""
 
     def __init__(self, directory: Path, *, mebibytes: int) -> None:
         directory.mkdir(parents=True, exist_ok=True)
@@ -77,7 +77,7 @@ class Disk:
         self._is_mounted = False
         with self._image.open("wb") as image:
             image.truncate(mebibytes << 20)
-        # Without blocks set aside for root: these tests run as root.
+        # `-m 0` reserves no blocks for root. The nodes run as root here, and could use those blocks on a full disk.
         _run("mkfs.ext4", "-q", "-F", "-m", "0", str(self._image))
         self._mount()
 
@@ -86,7 +86,7 @@ class Disk:
         self._is_mounted = True
 
     def fill(self) -> None:
-        """Leaves no room for anything. What is freed later stays free."""
+        """Takes all free space with a filler file. Space that is freed later stays free."""
         with (self.path / FILLER).open("ab", buffering=0) as filler:
             size = 1 << 20
             while size >= 512:
@@ -101,7 +101,7 @@ class Disk:
         (self.path / FILLER).unlink()
 
     def lose_power(self) -> None:
-        """From now on every access fails, until `restore_power`; what was not synced is lost."""
+        """Drops all unsynced writes, and makes every access fail until `restore_power`."""
         directory = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
@@ -109,7 +109,7 @@ class Disk:
             os.close(directory)
 
     def restore_power(self) -> None:
-        """Mounts it again. No process may have files of it open."""
+        """Mounts the disk again. No process may have a file on it open."""
         self._unmount()
         self._mount()
 

@@ -1,7 +1,8 @@
-"""Starts `raftsched` by forking a process that has imported it already. Imports are most of the cost of a node's start.
+"""Starts nodes and workers by forking a process that has already imported them, because imports dominate a node's
+start.
 
-`python -m tests.cluster.forks` is such a parent. It reads one JSON request a line, and answers each with a line.
-It also runs in the environments of earlier releases.
+`python -m tests.cluster.forks node|worker` is that fork server. It reads one JSON request a line, and writes one line
+in response. It must also run in the environments of earlier releases.
 """
 
 import atexit
@@ -25,7 +26,7 @@ _READ_AT_START = ("LD_", "PYTHON", "GRPC_")
 
 
 def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
-    """Whether a fork can stand for this command. Benchmarks measure starts and memory, so only tests fork."""
+    """Whether a fork can replace this command. Only tests fork, because benchmarks measure start time and memory."""
     return (
         "pytest" in sys.modules
         and list(_split(command)[1][1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"])
@@ -34,18 +35,19 @@ def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
 
 
 def _split(command: Sequence[str]) -> tuple[str, Sequence[str]]:
-    """The network namespace that the command enters, if any, and the command that it runs there."""
+    """Returns the network namespace that the command enters ("" for none), and the command that it runs there."""
     return (command[3], command[4:]) if list(command[:3]) == ["ip", "netns", "exec"] else ("", command)
 
 
 class Fork:
-    """A node or worker in a session of its own, with the part of Popen's interface that Process uses."""
+    """A forked node or worker in a new Unix session. Has the part of Popen's interface that `Process` uses."""
 
     def __init__(
         self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], log_path: Path
     ) -> None:
         network, (python, _, _, *arguments) = _split(command)
-        # Forks share their parent's hashes of strings. Nodes must not, or they would agree on the order of a set.
+        # Forks inherit their parent's hash seed. Each node gets a separate parent, because equal seeds would hide code
+        # that depends on the iteration order of a set.
         self._parent = _parent(python, cwd, arguments[0], name if arguments[0] == "node" else "")
         self.pid: int = self._parent.ask(
             arguments=arguments, environment=environment, log=str(log_path), network=network
@@ -60,7 +62,7 @@ class Fork:
 
 
 class _Parent:
-    """The test's end of a forking process, which ends when its input is closed."""
+    """The test's connection to a fork server. The server exits when its stdin is closed."""
 
     def __init__(self, python: str, cwd: Path, kind: str) -> None:
         self.lock = threading.RLock()
@@ -86,21 +88,21 @@ def _load(kind: str) -> None:
     importlib.import_module(MAIN).main.commands.get(kind)
     if kind == "node":
         importlib.import_module("raftsched.api.run")
-    # Each fork runs this module anew, as its main module.
+    # Each fork runs the MAIN module again as `__main__`, and runpy warns if it is already imported.
     del sys.modules[MAIN]
-    # A collection in a fork would write to all of these objects, and so copy their pages.
+    # A garbage collection in a fork would write to all imported objects, and so copy their memory pages.
     gc.freeze()
 
 
 def _serve() -> dict[str, Any] | None:
-    """Returns its request in each fork, and None in the parent when the tests are over."""
+    """Serves requests. Returns the start request in each fork, and None in the parent once stdin is closed."""
     for line in sys.stdin:
         request = json.loads(line)
         if "poll" in request:
             pid, status = os.waitpid(request["poll"], os.WNOHANG)
             print(json.dumps(os.waitstatus_to_exitcode(status) if pid else None), flush=True)
         elif os.fork() == 0:
-            # The fork itself answers, so that its group exists before a test signals it.
+            # The fork responds, not the parent, so that its process group exists before a test signals it.
             os.setsid()
             print(os.getpid(), flush=True)
             return request

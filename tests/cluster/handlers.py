@@ -1,4 +1,4 @@
-"""What the workers of these tests run: handlers that write down when they ran, as what, and how it ended."""
+"""The worker application of the cluster tests. Its handler logs the time, identity and outcome of each run."""
 
 import asyncio
 from pathlib import Path
@@ -7,15 +7,17 @@ from raftsched.client import Context, Worker
 from tests.cluster.processes import now_ms
 from tests.cluster.run_log import RunLog
 
-# The command line says which nodes.
+# This address is a placeholder, which `raftsched worker --node` overrides.
 app = Worker(["127.0.0.1:1"])
 _log = RunLog.from_environment()
 
 
 @app.handler("record")
 async def record(context: Context, _payload: bytes) -> None:
-    """Sleeps as long as the payload says, and while the file that it names is there; fails as many first attempts as it
-    says."""
+    """Logs its run, and behaves as the JSON payload says.
+
+    It sleeps for `sleep_ms`, waits while the file `blocked_by` exists, and fails the first `failures` attempts.
+    """
     order = context.json()
     call = _log.started(
         key=order["key"],

@@ -1,4 +1,4 @@
-// Preloaded into nodes whose disk a test stops: a flush waits while the file in RAFTSCHED_TEST_HANG exists.
+// An LD_PRELOAD library that imitates a hanging disk: fdatasync blocks while the file in RAFTSCHED_TEST_HANG exists.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -1,4 +1,4 @@
-"""A cluster of real node processes and real workers on this machine, and what tests do to it and ask of it."""
+"""Runs a cluster of real node and worker processes on this machine, for tests and benchmarks to control and query."""
 
 import json
 import shutil
@@ -20,13 +20,13 @@ from tests.waiting import until
 
 WORKER_APP = "tests.cluster.handlers:app"
 
-# Shorter than the default, so that tests need not wait for ten seconds; still longer than an election.
+# This is shorter than the default of ten seconds, to keep tests quick, but still longer than an election.
 SESSION_TTL_MS = 3_000
 
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """What is special about the machine that a node runs on."""
+    """The settings that imitate a separate machine for a node: its disk, its environment and its interpreter."""
 
     data_dir: Path | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
@@ -37,7 +37,12 @@ ORDINARY = Machine()
 
 
 class Cluster:
-    """Nodes numbered from 1. Everything it writes is below `directory`; `close` ends every process it started."""
+    """A set of node processes, numbered from 1, and their workers.
+
+    The cluster writes its files below `directory`, and `close` kills every process that it started. `breakable_links`
+    sends Raft traffic through proxies (links.py), `namespaces` gives each node a network namespace (namespaces.py), and
+    `protected` turns on TLS, the cluster secret and roles (protection.py).
+    """
 
     def __init__(
         self,
@@ -82,9 +87,9 @@ class Cluster:
         if verify_every is not None:
             self._settings["verify_every"] = verify_every
         self.nodes = {number: self._node(number, self._machine(number).python) for number in self.addresses}
-        # Nodes that were members once, and may still run.
+        # The nodes that were removed from the cluster. Their processes may still run.
         self.former_nodes: dict[int, Process] = {}
-        # Every digest any node ever reported, by the index it was for.
+        # Every digest that a node has reported, by applied index.
         self._digests: dict[int, str] = {}
 
     def _node(self, number: int, python: str = sys.executable) -> Process:
@@ -103,7 +108,7 @@ class Cluster:
             command = [*self._namespaces.enter(number), *command]
         environment = self._machine(number).environment
         if len(self.addresses) == 1:
-            # Spares the wait of a lone node. Earlier releases ignore the variable.
+            # An empty single node would otherwise wait before it bootstraps. Releases without the variable ignore it.
             environment = {"RAFTSCHED_NEW_CLUSTER": "true", **environment}
         return Process(f"node-{number}", command, self.directory / "logs" / f"node-{number}.log", environment)
 
@@ -112,13 +117,13 @@ class Cluster:
 
     @property
     def links(self) -> Links:
-        """The network between the nodes, when it was asked for."""
+        """The proxies between the nodes. Needs `breakable_links=True`."""
         assert self._links is not None
         return self._links
 
     @property
     def namespaces(self) -> Namespaces:
-        """The nodes' network, when namespaces were asked for."""
+        """The nodes' network namespaces. Needs `namespaces=True`."""
         assert self._namespaces is not None
         return self._namespaces
 
@@ -126,12 +131,12 @@ class Cluster:
         return self._machine(number).data_dir or self.directory / f"node-{number}"
 
     def empty_data_dir(self, number: int) -> None:
-        """As if the disk of a dead node had been replaced."""
+        """Deletes a stopped node's data, as if its disk had been replaced."""
         assert not self.nodes[number].alive
         shutil.rmtree(self.data_dir(number))
 
     def start_joining(self, python: str = sys.executable) -> int:
-        """Starts one more node, which knows those that are there, and waits to be added."""
+        """Starts a new node that has the present nodes as peers, and returns its number. The test must still add it."""
         number = max(self.addresses) + 1
         if self._namespaces is None:
             self.addresses[number] = f"127.0.0.1:{free_ports(1)[0]}"
@@ -143,7 +148,7 @@ class Cluster:
         return number
 
     def retire(self, number: int) -> None:
-        """A node that was removed is left alone from now on; it still runs."""
+        """Excludes a removed node from later calls and checks. Its process keeps running."""
         del self.addresses[number]
         self.former_nodes[number] = self.nodes.pop(number)
         self.node(number).retire()
@@ -177,7 +182,7 @@ class Cluster:
         addresses: Sequence[str] | None = None,
         python: str = sys.executable,
     ) -> Process:
-        """Returns once it has a session. It connects to `addresses`, all nodes' own by default."""
+        """Starts a worker and returns it once it has a session. It connects to `addresses`, by default to all nodes."""
         command = [python, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
         command += [f"--node={address}" for address in addresses or self.addresses.values()]
         access = self.protection.environment(self.protection.worker_token) if self.protection else {}
@@ -191,7 +196,7 @@ class Cluster:
         )
         return worker
 
-    # What the cluster says of itself.
+    # The methods below query the cluster, and wait for conditions.
 
     def node(self, number: int) -> Node:
         return self.api.nodes[number - 1]
@@ -205,7 +210,10 @@ class Cluster:
         return next(node.http_url for node in status.nodes if node.id == number)
 
     def statuses(self) -> dict[int, cluster_pb2.GetStatusResponse]:
-        """Of the nodes that answer. Raises AssertionError when two ever had different states at one index."""
+        """Returns the status of each node that responds.
+
+        Raises AssertionError if a node has diverged, or if two different digests were ever reported for one index.
+        """
         answers = {number: status for number in self.nodes if (status := self.status(number)) is not None}
         for number, status in answers.items():
             known = self._digests.setdefault(status.applied_index, status.state_digest)
@@ -214,7 +222,7 @@ class Cluster:
         return answers
 
     def leader(self) -> int:
-        """The node that calls itself leader, in the newest term, once a quorum follows it."""
+        """Waits for a leader with a quorum, and returns its number. Of several claims, the highest term wins."""
 
         def find() -> int | None:
             claims = [
@@ -247,7 +255,7 @@ class Cluster:
         return {worker.name for status in self.statuses().values() for worker in status.workers}
 
     def wait_equal_digests(self) -> None:
-        """Waits until every node has applied the same entries, and requires the same state of them."""
+        """Waits until all nodes have the same applied index, and asserts that their digests are equal."""
 
         def equal() -> bool:
             for process in self.nodes.values():
@@ -258,13 +266,13 @@ class Cluster:
         until(equal, "all nodes have applied the same index")
 
     def write_states(self) -> None:
-        """Has every node write what it has applied to its state's file, as it does for whoever reads."""
+        """Makes every node commit its applied entries to the state's LMDB file, by sending it a linearizable read."""
         for number in self.nodes:
             read = job_pb2.ReadOptions(linearizable=True)
             self.node(number).jobs.ListJobs(job_pb2.ListJobsRequest(page_size=1, read=read), timeout=10.0)
 
     def wait_caught_up(self) -> None:
-        """Waits until nothing that is due waits to be fired."""
+        """Waits until every due occurrence has fired."""
 
         def caught_up() -> bool:
             status = self.statuses().get(self.leader())
@@ -287,13 +295,13 @@ class Cluster:
         return list(read_runs(self.runs_directory))
 
     def logs(self) -> Iterator[str]:
-        """The end of every process's log, for the report of a failed test."""
+        """Yields the end of each process's log, for the report of a failed test."""
         for process in self.processes:
             yield f"--- {process.name} (pid {process.pid}, {'alive' if process.alive else 'dead'})\n{process.tail()}"
 
 
 def peer_ports(addresses: Mapping[int, str]) -> dict[int, str]:
-    """Where nodes with these addresses take each other's connections."""
+    """Returns the Raft peer address of each node, given its gRPC address."""
     return {number: "{}:{}".format(*peer_address(address)) for number, address in addresses.items()}
 
 

@@ -9,7 +9,7 @@ from tests.cluster.processes import now_ms
 
 
 def queued_jobs(cluster: Cluster, count: int = 1, **fields: int) -> tuple[str, list[int]]:
-    """Jobs due now in a queue of their own, which no other worker serves."""
+    """Creates jobs that are due now, in a new queue that no worker serves yet. Returns the queue and the job ids."""
     queue = f"raw-{uuid.uuid4().hex[:8]}"
     job = job_pb2.Job(handler="raw", queue=queue, run_at=timestamp(now_ms()))
     if "run_timeout_ms" in fields:

@@ -1,4 +1,7 @@
-"""Keeps book of the jobs a test created; the checker compares them with what workers ran and the cluster recorded."""
+"""Records the jobs that a test creates, and checks at the end that they ran correctly.
+
+The check passes these jobs, the workers' run logs and the cluster's executions and skips to tests/checker.py.
+"""
 
 import json
 from collections.abc import Sequence
@@ -16,10 +19,10 @@ from tests.waiting import until
 
 HANDLER = "record"
 
-# Reads of the final check that are under way at once.
+# The number of concurrent reads during the final check.
 READERS = 16
 
-# A tick that came due so shortly before a cancel, in a cluster that had caught up, may not have fired before it.
+# A tick that came due less than this long before a cancel may not have fired, even in a cluster without a backlog.
 CANCEL_RACE_MS = 2_000
 
 REASONS = {
@@ -37,9 +40,10 @@ def timestamp(time_ms: int) -> Timestamp:
 
 
 def recorded_job(key: str, *, sleep_ms: int = 0, failures: int = 0, held_by: str = "") -> job_pb2.Job:
-    """A job without a schedule whose handler writes its runs down, sleeps, and fails its first `failures` attempts.
+    """Returns a job without a schedule for the handler in handlers.py, which logs each run under `key`.
 
-    `held_by` names a file: no run ends before it is gone.
+    Each run sleeps for `sleep_ms`, and then waits while the file `blocked_by` exists. The first `failures` attempts
+    fail.
     """
     payload = {"key": key, "sleep_ms": sleep_ms, "failures": failures, "held_by": held_by}
     job = job_pb2.Job(handler=HANDLER, payload=json.dumps(payload).encode())
@@ -68,13 +72,16 @@ class Ledger:
         return self.batch({key: run_at_ms}, **how)[0]
 
     def batch(self, run_at_ms: dict[str, int], **how: int | str) -> Sequence[int]:
-        """Creates one-offs at the times given for their keys, all in one call."""
+        """Creates a one-off for each key, all in one call, and returns their ids.
+
+        `behaviour` goes to `recorded_job`.
+        """
         jobs = []
         for key, time_ms in run_at_ms.items():
             job = recorded_job(key, **how)
             job.run_at.CopyFrom(timestamp(time_ms))
             jobs.append(job)
-        # Should the call fail, these may exist or not.
+        # If the call fails, it is unknown whether these jobs exist.
         for key, time_ms in run_at_ms.items():
             self.entries[key] = _Entry(Accepted(key, [time_ms], confirmed=False))
         job_ids = self.cluster.api.create_batch(jobs)
@@ -82,7 +89,7 @@ class Ledger:
         for key, job_id in zip(run_at_ms, job_ids, strict=True):
             entry = self.entries[key]
             entry.job_id = job_id
-            # What was already past when it was accepted is due from then on.
+            # The cluster stores a `run_at` in the past as the creation time, so that time must be read back.
             due_ms = run_at_ms[key] if run_at_ms[key] > confirmed_ms else self._accepted_run_at_ms(job_id)
             assert run_at_ms[key] <= due_ms <= max(confirmed_ms, run_at_ms[key]), f"{key} is due at {due_ms}"
             entry.accepted = replace(entry.accepted, targets_ms=[due_ms], confirmed=True)
@@ -101,7 +108,7 @@ class Ledger:
         expected_skips: Sequence[str] = (),
         **how: int,
     ) -> int:
-        """Creates a cron job that ticks at every second that `every_s`, a divisor of 60, divides."""
+        """Creates a cron job that ticks every `every_s` seconds, and returns its id. `every_s` must divide 60."""
         assert 60 % every_s == 0
         job = recorded_job(key, **how)
         job.cron.expression = f"*/{every_s} * * * * *"
@@ -120,7 +127,7 @@ class Ledger:
         return entry.job_id
 
     def cancel_recurring(self) -> None:
-        """Cancels what recurs, however often it is refused because an execution runs just then."""
+        """Cancels all recurring jobs. Retries a cancel that is refused because an execution is running."""
         for entry in self.entries.values():
             if entry.every_ms and entry.accepted.cancel_requested_ms is None:
                 self.cluster.wait_caught_up()
@@ -138,29 +145,29 @@ class Ledger:
         return True
 
     def completed(self) -> int:
-        """Distinct occurrences that ran to their end."""
+        """Counts the distinct occurrences that have a successful run in the workers' logs."""
         return len({(run.key, run.scheduled_for_ms) for run in self.cluster.runs() if run.completed})
 
     def one_offs_done(self) -> bool:
-        """Whether every one-off has run to its end at least once, by the workers' own account."""
+        """Whether every one-off has a successful run in the workers' logs."""
         ended = {run.key for run in self.cluster.runs() if run.completed}
         return all(key in ended for key, entry in self.entries.items() if not entry.every_ms and entry.job_id)
 
     def _read(self, entry: _Entry) -> tuple[list[execution_pb2.Execution], Sequence[execution_pb2.SkippedOccurrence]]:
-        """What the cluster has recorded of a job."""
+        """Returns a job's executions and skipped occurrences, as the cluster recorded them."""
         skipped = self.cluster.api.skips(entry.job_id) if entry.every_ms else ()
         return self.cluster.api.executions(entry.job_id), skipped
 
     def check(self, allowance_ms: int, *, bounded_extra_runs: bool = True) -> Report:
-        """As `report`, and requires that there are no findings."""
+        """Returns `report`, and asserts that it has no findings."""
         report = self.report(allowance_ms, bounded_extra_runs=bounded_extra_runs)
         report.require_clean()
         return report
 
     def report(self, allowance_ms: int, *, bounded_extra_runs: bool = True) -> Report:
-        """Reads everything back and looks whether it fits together.
+        """Reads all executions and skips from the cluster, and returns the checker's report.
 
-        To be called when nothing is due any more: every target before now is required.
+        Call it when the cluster has no backlog, because every occurrence that was due before now must have run.
         """
         completions, skips, lost_leases = [], [], {}
         created = [(key, entry) for key, entry in self.entries.items() if entry.job_id]
@@ -192,10 +199,10 @@ def _skip(key: str, skip: execution_pb2.SkippedOccurrence) -> Skip:
 
 
 def _with_targets(entry: _Entry) -> Accepted:
-    """The job with its ticks.
+    """Returns the job with the ticks at which it must and may run.
 
-    The first comes after the create was applied, some time between call and answer; the last before its cancel was,
-    or, since executions that were under way go on, shortly after.
+    The create and the cancel each took effect at an unknown moment between request and response, so the ticks near them
+    are optional. The other ticks between them are required.
     """
     if not entry.every_ms:
         return entry.accepted

@@ -1,8 +1,7 @@
-"""The network between nodes as something tests can cut: every node reaches every other through a link of its own.
+"""TCP proxies with which tests partition the network, without root. Each ordered pair of nodes has one proxy, a link.
 
-A cut link holds back what is sent, both ways, and lets it through when it is mended: to its ends it looks like a
-network that delivers nothing, not like a peer that closes connections. Workers pass through here only on request, by
-a link to each node that can lose answers.
+A cut link buffers the traffic in both directions, and delivers it when the link is healed. The nodes see a silent
+network, not closed connections. `Routes` are similar proxies from workers to nodes, which can drop responses.
 """
 
 import asyncio
@@ -20,7 +19,10 @@ K = TypeVar("K", bound=Hashable)
 
 
 class _Link:
-    """Connections to one node."""
+    """A proxy to one node.
+
+    Traffic passes while `forwarding` is set. Traffic from the node also needs `responding` to be set.
+    """
 
     def __init__(self, target: str) -> None:
         self._host, _, port = target.rpartition(":")
@@ -37,7 +39,7 @@ class _Link:
         task.add_done_callback(self._connections.discard)
 
     def break_connections(self) -> None:
-        """What is held is lost; connections made from now on work."""
+        """Closes all connections, and drops their buffered traffic. Responses pass again on new connections."""
         for task in self._connections:
             task.cancel()
         self.answering.set()
@@ -63,14 +65,14 @@ class _Link:
                 writer.write(data)
                 await writer.drain()
         except OSError:
-            # One end died; the other learns of it by the close.
+            # One end has died. Closing the writer notifies the other end.
             pass
         finally:
             writer.close()
 
 
 class _Board(Generic[K]):
-    """Links by a key, to the addresses given for them, served by a thread of their own until `close`."""
+    """One link for each key of `targets`, to that key's address. A background thread serves them until `close`."""
 
     def __init__(self, targets: Mapping[K, str]) -> None:
         self._ports = dict(zip(targets, free_ports(len(targets)), strict=True))
@@ -116,11 +118,11 @@ class Links(_Board[tuple[int, int]]):
         return self._address((from_node, to_node))
 
     def cut(self, one: int, other: int) -> None:
-        """Nothing passes between these two, in either direction."""
+        """Stalls all traffic between two nodes, in both directions."""
         self._set(one, other, mended=False)
 
     def deafen(self, node: int) -> None:
-        """It is heard, and hears nobody: as behind a firewall that lets its connections out, and none in."""
+        """Stalls the other nodes' connections to `node`, like a firewall that allows only outgoing connections."""
         for other in self._others(node):
             self._loop.call_soon_threadsafe(self._links[other, node].mended.clear)
 
@@ -128,14 +130,14 @@ class Links(_Board[tuple[int, int]]):
         self._set(one, other, mended=True)
 
     def hold(self, from_node: int, to_node: int) -> None:
-        """Holds back the messages of one direction, until `release`."""
+        """Buffers the messages of one direction, until `release`."""
         self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.clear)
 
     def release(self, from_node: int, to_node: int) -> None:
         self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.set)
 
     def break_connections(self, from_node: int, to_node: int) -> None:
-        """Closes the connections of one direction, and loses the messages that they hold."""
+        """Closes the connections of one direction, and drops their buffered messages."""
         self._loop.call_soon_threadsafe(self._links[from_node, to_node].break_connections)
 
     def is_mended(self, one: int, other: int) -> bool:
@@ -159,18 +161,18 @@ class Links(_Board[tuple[int, int]]):
 
 
 class Routes(_Board[int]):
-    """From workers to the nodes at `addresses`: what workers send arrives, answers can be lost."""
+    """Proxies from workers to the nodes. Requests always arrive, but a test can stall and drop the responses."""
 
     @property
     def addresses(self) -> list[str]:
         return [self._address(node) for node in self._links]
 
     def hold_answers(self) -> None:
-        """From now on no node's answer arrives."""
+        """Buffers all responses of the nodes from now on."""
         for link in self._links.values():
             self._loop.call_soon_threadsafe(link.answering.clear)
 
     def lose_answers(self) -> None:
-        """Every connection breaks, and with it is lost what was held; new ones work."""
+        """Closes every connection, and drops the buffered responses. New connections work."""
         for link in self._links.values():
             self._loop.call_soon_threadsafe(link.break_connections)

@@ -1,4 +1,4 @@
-"""The work that is under way while a test does harm: one-offs of all kinds and jobs that recur every second or two."""
+"""The standard workload of the fault tests: a mix of one-offs, and jobs that recur every second or two."""
 
 from raftsched.v1 import job_pb2
 from tests.checker import Report
@@ -7,16 +7,17 @@ from tests.cluster.ledger import Ledger
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
-# From due to started, while nodes and workers fail: an election, a session that must end, a backoff, two busy cores.
+# The longest delay from due time to start under faults. It covers an election, a session's expiry, a backoff and a busy
+# machine.
 ALLOWANCE_MS = 20_000
 
 
 def start_load(cluster: Cluster, *, seconds: int) -> Ledger:
-    """One-offs come due over the next `seconds`, the recurring ones go on until they are cancelled."""
+    """Creates one-offs that come due over the next `seconds`, and recurring jobs that run until `finish`."""
     ledger = Ledger(cluster)
-    # Every tick must run, whatever happens meanwhile.
+    # These policies allow no skips, so every tick must run despite the faults.
     ledger.recurring("every-tick", 2, catch_up=job_pb2.CATCH_UP_POLICY_ALL, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
-    # Ticks may be skipped, but only for these reasons and on record.
+    # These jobs may skip ticks, but the cluster must record each skip with one of these reasons.
     ledger.recurring("latest-tick", 1, expected_skips=("CATCH_UP", "OVERLAP"))
     ledger.recurring("slow", 2, sleep_ms=2_500, expected_skips=("CATCH_UP", "OVERLAP"))
     first_ms = now_ms() + 1_000
@@ -29,13 +30,13 @@ def start_load(cluster: Cluster, *, seconds: int) -> Ledger:
 
 
 def wait_progress(ledger: Ledger, more: int, deadline_s: float = 40.0) -> None:
-    """Waits until this many more occurrences have run to their end than now."""
+    """Waits until `more` further occurrences have run successfully."""
     goal = ledger.completed() + more
     until(lambda: ledger.completed() >= goal, f"{more} more occurrences have run", deadline_s, every_s=0.2)
 
 
 def finish(ledger: Ledger, allowance_ms: int = ALLOWANCE_MS) -> Report:
-    """Waits until all that must run has run, ends what recurs, and checks everything."""
+    """Waits for all one-offs, cancels the recurring jobs, and checks all runs and the nodes' digests."""
     until(ledger.one_offs_done, "every one-off has run to its end", 60.0, every_s=0.3)
     ledger.cancel_recurring()
     ledger.cluster.wait_drained()

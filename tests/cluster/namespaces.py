@@ -1,7 +1,8 @@
-"""A network namespace for each node, all on one bridge: real packets, which a cut loses instead of holding them back.
+"""Puts each node into a network namespace on one bridge, so that a partition drops real packets. Needs root.
 
-The tests themselves, and workers, are at the bridge and reach every node. Nodes are cut off from each other by sending
-what is for the other to a hardware address that nobody has, or from everybody by taking their interface down.
+The test and the workers stay in the host's namespace, and reach every node through the bridge. To cut two nodes apart,
+each gets an ARP entry that maps the other to an unused MAC address. To cut a node off completely, its interface is
+taken down.
 """
 
 import contextlib
@@ -17,12 +18,12 @@ import pytest
 from tests.waiting import until
 
 PORT = 7_100
-# Locally administered; no interface of these tests has it.
+# A locally administered MAC address that no interface of these tests has.
 NOBODY = "02:00:00:00:de:ad"
 
 
 class NoNamespaces(Exception):
-    """This machine or user cannot have them; the message says why."""
+    """This machine or user cannot set up network namespaces. The message says why."""
 
 
 def _ip(*arguments: str) -> str:
@@ -34,7 +35,7 @@ def _ip(*arguments: str) -> str:
 
 @functools.cache
 def _objection() -> str:
-    """Why there can be no namespaces here; empty when there can."""
+    """Returns why network namespaces are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     if shutil.which("ip") is None:
@@ -47,7 +48,7 @@ def _objection() -> str:
 
 
 def require_namespaces() -> None:
-    """Skips the test where they are not to be had."""
+    """Skips the test if network namespaces are unavailable on this machine."""
     if reason := _objection():
         pytest.skip(reason)
 
@@ -85,7 +86,7 @@ class Namespaces:
             _ip("-n", name, "link", "set", interface, "up")
 
     def add(self, node: int) -> str:
-        """One more; returns its address."""
+        """Adds a namespace for another node, and returns the node's address."""
         self._nodes.append(node)
         self._make_one(node)
         return f"{self._host(node)}:{PORT}"
@@ -97,16 +98,16 @@ class Namespaces:
         return f"{self._subnet}.{node}"
 
     def enter(self, node: int) -> Sequence[str]:
-        """What a command begins with that runs in the node's namespace."""
+        """Returns the prefix that runs a command in the node's namespace."""
         return ("ip", "netns", "exec", self._name(node))
 
     def cut(self, one: int, other: int) -> None:
-        """Nothing passes between these two, in either direction."""
+        """Drops all packets between two nodes, in both directions."""
         self.cut_way(one, other)
         self.cut_way(other, one)
 
     def cut_way(self, sender: int, receiver: int) -> None:
-        """What `sender` sends to `receiver` is lost; the other direction stays as it is."""
+        """Drops the packets from `sender` to `receiver`. The other direction is unchanged."""
         hole = ("lladdr", NOBODY, "nud", "permanent", "dev", "eth0")
         _ip("-n", self._name(sender), "neigh", "replace", self._host(receiver), *hole)
         self._cut.add((sender, receiver))
@@ -118,13 +119,13 @@ class Namespaces:
                 self._cut.discard((sender, receiver))
 
     def isolate(self, node: int) -> None:
-        """From the other nodes; workers and clients still reach it."""
+        """Cuts a node off from the other nodes. Workers and clients still reach it."""
         for other in self._nodes:
             if other != node:
                 self.cut(node, other)
 
     def split(self, groups: Sequence[Sequence[int]]) -> None:
-        """Nodes pass messages only to those with which they share a group."""
+        """Partitions the network, so that two nodes are connected only if some group contains both."""
         for one in self._nodes:
             for other in self._nodes:
                 if one < other:
@@ -132,7 +133,7 @@ class Namespaces:
                     (self.mend if together else self.cut)(one, other)
 
     def unplug(self, node: int) -> None:
-        """Nobody reaches the node, and it reaches nobody."""
+        """Takes the node's interface down, which cuts it off from workers and clients too."""
         _ip("link", "set", self._name(node), "down")
 
     def plug(self, node: int) -> None:
@@ -145,11 +146,11 @@ class Namespaces:
             self.plug(node)
 
     def close(self) -> None:
-        """Processes in the namespaces must have ended before."""
+        """Deletes the namespaces and the bridge. The processes in the namespaces must have exited."""
         for node in self._nodes:
             with contextlib.suppress(NoNamespaces):
                 _ip("netns", "del", self._name(node))
         with contextlib.suppress(NoNamespaces):
             _ip("link", "del", self._bridge)
-        # The kernel takes namespaces apart some time after the command, and the subnet may be chosen again.
+        # The kernel removes a namespace asynchronously, and the next test may choose the same subnet.
         until(lambda: self._tag not in _ip("-o", "link", "show"), "the interfaces are gone")

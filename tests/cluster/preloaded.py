@@ -9,7 +9,7 @@ from pathlib import Path
 
 @functools.cache
 def compiled(source: Path) -> tuple[Path, str]:
-    """The library; or why there is none."""
+    """Compiles a C file. Returns the library's path, and a reason to skip the test, which is "" on success."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         return Path(), f"{source.name} needs a C compiler (Debian: apt-get install gcc libc6-dev)"

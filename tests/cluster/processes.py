@@ -16,11 +16,13 @@ from raftsched.raft.peer_connection import PEER_PORT_DISTANCE
 from tests.cluster.forks import Fork, can_fork
 from tests.waiting import DeadlinePassed, until
 
-# When this machine's monotonic clock was zero, in ns since the epoch: for processes whose time of day is not right.
+# This variable holds the time at which the monotonic clock was zero, in ns since the epoch. It lets a process with a
+# shifted wall clock compute the real time.
 BOOT_VARIABLE = "RAFTSCHED_TEST_BOOT_NS"
 _BOOT_NS = int(os.environ.get(BOOT_VARIABLE, "0"))
 
-# The default of node/http_settings.py. Workers of release 0.1.0 load this module too, and lack that one.
+# This repeats the default of node/http_settings.py, because workers of release 0.1.0 import this file and lack that
+# module.
 HTTP_PORT_DISTANCE = 1_000
 
 # Linux's default.
@@ -30,16 +32,15 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def now_ms() -> int:
-    """This machine's wall clock, also in a process whose own clock a test has set."""
+    """Returns the machine's real wall clock, even in a process whose clock a test has shifted."""
     return (_BOOT_NS + time.monotonic_ns() if _BOOT_NS else time.time_ns()) // 1_000_000
 
 
 def free_ports(count: int) -> list[int]:
-    """Distinct ports of 127.0.0.1 that were free a moment ago, and stay so while the node that has one is dead; and so
-    are those where such nodes meet each other and serve HTTP.
+    """Returns free gRPC ports on 127.0.0.1 for `count` nodes. The matching HTTP and Raft peer ports are free too.
 
-    They lie below the range from which the kernel gives ports to outgoing connections: any of those could get the
-    port of a dead node before it restarts.
+    All these ports lie below the ephemeral range. Otherwise an outgoing connection could take the port of a killed node
+    before it restarts.
     """
     distances = (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)
     free = (port for port in _candidate_ports() if all(_is_free(port + distance) for distance in distances))
@@ -48,11 +49,14 @@ def free_ports(count: int) -> list[int]:
 
 @functools.cache
 def _candidate_ports() -> Iterator[int]:
-    """This test process's share of the ports, in turn: a port that was just given out may not be bound yet."""
+    """Returns an endless cycle over this xdist process's slice of the ports.
+
+    The cycle avoids returning a port twice in a row, since the first caller may not have bound it yet.
+    """
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
-    # Every other thousand is left to the HTTP ports.
+    # Every second block of a thousand ports is reserved for the HTTP ports.
     share = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]
     return itertools.cycle(random.SystemRandom().sample(share, len(share)))
 
@@ -67,7 +71,7 @@ def _is_free(port: int) -> bool:
 
 
 class Process:
-    """A command in a process group of its own, so that nothing it starts outlives it. `log_path` gets its output."""
+    """A command that runs in a new process group, so that `kill` ends its children too. It logs to `log_path`."""
 
     def __init__(self, name: str, command: Sequence[str], log_path: Path, environment: Mapping[str, str]) -> None:
         self.name = name
@@ -88,7 +92,7 @@ class Process:
 
     @property
     def answers(self) -> bool:
-        """Alive and not frozen."""
+        """Whether the process is alive and not frozen."""
         return self.alive and not self._frozen
 
     def start(self) -> None:
@@ -116,7 +120,7 @@ class Process:
             raise AssertionError(f"{self.name} ended by itself with status {status}:\n{self.tail()}")
 
     def kill(self) -> None:
-        """kill -9 of the process and all it started; returns when it is gone."""
+        """Sends SIGKILL to the process group, and waits until the process has exited."""
         if self._popen is not None:
             self._signal(signal.SIGKILL)
             until(lambda: not self.alive, f"{self.name} is gone", every_s=0.002)
@@ -131,7 +135,7 @@ class Process:
         self._frozen = False
 
     def terminate(self, deadline_s: float = 20.0) -> int:
-        """SIGTERM; returns the exit status. Raises DeadlinePassed."""
+        """Sends SIGTERM and returns the exit status. Raises DeadlinePassed if the process does not exit in time."""
         assert self._popen is not None
         self._signal(signal.SIGTERM)
         try:

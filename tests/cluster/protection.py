@@ -28,7 +28,7 @@ class Protection:
             f"--auth-admin-token-file={directory / 'admin.token'}",
             "--auth-enforce",
         ]
-        # The cluster's own tokens, once they are made. Unlike the file's token, they have limits.
+        # `make_tokens` creates these tokens in the cluster. Unlike the admin token from the file, they have limits.
         self.client_token = self.worker_token = ""
 
     def admin_credentials(self) -> grpc.ChannelCredentials:

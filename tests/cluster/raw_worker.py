@@ -1,4 +1,4 @@
-"""A worker stream driven message by message, for what a well-behaved worker never does."""
+"""A worker stream that a test drives message by message, to send what the SDK's worker never would."""
 
 import queue
 import threading
@@ -13,12 +13,12 @@ from tests.waiting import PATIENCE
 
 Message = worker_pb2.WorkerMessage
 
-# Of heartbeats that no test has asked for; theirs count from 1.
+# The sequence number of automatic heartbeats. The heartbeats that a test sends count from 1.
 BY_ITSELF = 0
 
 
 class StreamEnded(AssertionError):
-    """The stream ended while a message was waited for; `error` is its status, None when it ended well."""
+    """The stream ended during a wait for a message. `error` is its status, or None if it ended with OK."""
 
     def __init__(self, error: grpc.RpcError | None) -> None:
         super().__init__(f"the stream ended: {error!r}")
@@ -26,9 +26,9 @@ class StreamEnded(AssertionError):
 
 
 class RawWorker:
-    """One stream to one node. Messages of the server are kept until `receive` asks for their kind.
+    """One worker stream to one node. The node's messages are buffered until `receive` asks for their kind.
 
-    A session that it opens is renewed by itself, however long the test takes for its next step.
+    By default a background thread renews the session, so a test may take any time between two steps.
     """
 
     def __init__(self, node: Node) -> None:
@@ -37,7 +37,7 @@ class RawWorker:
         self._kept: list[worker_pb2.ServerMessage] = []
         self._ended: StreamEnded | None = None
         self._sequence = 0
-        # All leases that have come.
+        # The fencing tokens of all leases received so far.
         self._tokens: list[int] = []
         self._left = threading.Event()
         self._renewer: threading.Thread | None = None
@@ -58,7 +58,11 @@ class RawWorker:
             self._renewer.join()
 
     def _renew(self, every_s: float) -> None:
-        """Older than any heartbeat of the test's own, so that only those say what is not held."""
+        """Sends automatic heartbeats, which list every lease received.
+
+        Their sequence number is lower than that of the test's heartbeats, so only the test can report a lease as
+        missing.
+        """
         while not self._left.wait(every_s):
             self.send(Message(heartbeat=worker_pb2.Heartbeat(sequence=BY_ITSELF, held_tokens=list(self._tokens))))
 
@@ -81,7 +85,7 @@ class RawWorker:
     def hello(
         self, name: str, queue_name: str, session: int = 0, *, renews_by_itself: bool = True
     ) -> worker_pb2.Welcome:
-        """Opens a session, or joins one that another stream renews."""
+        """Opens a session, or joins `session`, which another stream must renew. Returns the Welcome."""
         self.send(Message(hello=worker_pb2.Hello(worker=name, session=session, queues=[queue_name])))
         welcome = self.receive("welcome").welcome
         self.session = welcome.session
@@ -103,7 +107,7 @@ class RawWorker:
         return self.receive("lease_batch").lease_batch
 
     def ack(self, token: int, *execution_ids: int) -> worker_pb2.Confirm:
-        """Completes them and waits for the answer; a `retry` is sent again."""
+        """Acks the executions and returns the confirmation. Resends the ack while the node asks for a retry."""
         while True:
             self.send_ack(token, *execution_ids)
             confirm = self.receive("confirm").confirm
@@ -112,7 +116,7 @@ class RawWorker:
                 return confirm
 
     def send_ack(self, token: int, *execution_ids: int) -> None:
-        """Completes them, whatever the answer will be."""
+        """Acks the executions without waiting for the confirmation."""
         self._sequence += 1
         now = time.time_ns() // 1_000_000
         count = len(execution_ids)
@@ -129,7 +133,7 @@ class RawWorker:
         return self.receive("confirm").confirm
 
     def receive(self, kind: str, deadline_s: float = 15.0) -> worker_pb2.ServerMessage:
-        """The next message of this kind. Raises StreamEnded, or AssertionError after the deadline."""
+        """Returns the next message of this kind. Raises StreamEnded, or AssertionError after the deadline."""
         for position, message in enumerate(self._kept):
             if message.WhichOneof("message") == kind:
                 return self._kept.pop(position)
@@ -140,7 +144,7 @@ class RawWorker:
         raise AssertionError(f"no {kind} within {deadline_s} s; came: {self._kept}")
 
     def end(self, deadline_s: float) -> grpc.RpcError | None:
-        """The error the server ends the stream with; None when it ended well or still stands at the deadline."""
+        """Waits for the stream to end, and returns its error. Returns None for OK, or if it is open at the deadline."""
         try:
             self._kept.extend(self._arriving(deadline_s))
         except StreamEnded as ended:
@@ -148,7 +152,7 @@ class RawWorker:
         return None
 
     def refusal(self) -> grpc.RpcError:
-        """The error the server ends the stream with. Raises AssertionError when it does not."""
+        """Returns the error with which the node ends the stream. Raises AssertionError if there is none."""
         error = self.end(15.0)
         assert error is not None, f"the stream was not refused; it ended: {self._ended is not None}"
         return error

@@ -20,7 +20,7 @@ def opened(url: str, line: str, body: Any = None, **headers: str) -> Iterator[HT
 
 
 def call(url: str, line: str, body: Any = None, **headers: str) -> Any:
-    """Repeats the call while the node is unavailable, as callers should."""
+    """Sends a request such as "GET /api/jobs", and returns the JSON response. Retries after status 503 or 504."""
 
     def attempt() -> Any:
         with opened(url, line, body, **headers) as response:

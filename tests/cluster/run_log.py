@@ -1,5 +1,7 @@
-"""What a worker process writes down of each handler call, in a form that survives kill -9: one file per process,
-one line before the call does anything and one after it, each written with a single append.
+"""The log in which a test worker records each handler call, as input for tests/checker.py.
+
+Each process has one file. It appends one line before a call and one line after it, each in a single write, so the log
+survives kill -9.
 """
 
 import json
@@ -14,7 +16,7 @@ DIRECTORY_VARIABLE = "RAFTSCHED_TEST_RUNS"
 
 
 class RunLog:
-    """The file of this process, in the directory that DIRECTORY_VARIABLE names."""
+    """The run log of this process, in the directory that DIRECTORY_VARIABLE names."""
 
     def __init__(self, directory: Path) -> None:
         self._file = os.open(directory / f"{os.getpid()}.runs", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
@@ -25,7 +27,7 @@ class RunLog:
         return cls(Path(os.environ[DIRECTORY_VARIABLE]))
 
     def started(self, **fields: Any) -> int:
-        """Returns the number of the call, for `ended`."""
+        """Logs the start of a handler call, and returns a number to pass to `ended`."""
         self._calls += 1
         self._write(call=self._calls, process=os.getpid(), **fields)
         return self._calls
@@ -39,10 +41,10 @@ class RunLog:
 
 
 def read_runs(directory: Path) -> Iterator[Run]:
-    """Every run that the processes of this directory wrote down, those that never ended included."""
+    """Yields every run that is logged in the directory, including the runs that never ended."""
     for path in sorted(directory.glob("*.runs")):
         calls: dict[int, dict[str, Any]] = {}
-        # What follows the last line's end is being written: a reader may see half of an append.
+        # Text after the last newline is ignored, because a reader may see half of an append that is in progress.
         for line in path.read_text().split("\n")[:-1]:
             fields = json.loads(line)
             calls.setdefault(fields.pop("call"), {"ended_ms": None, "succeeded": False}).update(fields)

@@ -10,7 +10,7 @@ from raftsched.client import Context, Worker
 
 HANDLERS_VARIABLE = "RAFTSCHED_TEST_HANDLERS"
 
-# The command line says which nodes.
+# This address is a placeholder, which `raftsched worker --node` overrides.
 app = Worker(["127.0.0.1:1"])
 
 

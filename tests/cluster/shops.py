@@ -15,7 +15,7 @@ from tests.waiting import DEADLINE_S
 def django_environment(
     postgres: Postgres, database: str, cluster: Cluster, database_keys: dict[str, Any], **raftsched: Any
 ) -> dict[str, str]:
-    """The variables of a Django shop, whose tables are created here."""
+    """Creates the Django shop's tables, and returns the environment variables that its processes need."""
     keys = {"HOST": str(postgres.directory), "USER": USER, "NAME": database, **database_keys}
     setting = {"NODES": list(cluster.addresses.values()), **raftsched}
     environment = {**SETTINGS, "SHOP_POSTGRES": json.dumps(keys), "SHOP_RAFTSCHED": json.dumps(setting)}
@@ -25,7 +25,7 @@ def django_environment(
 
 
 def started(cluster: Cluster, name: str, command: list[str], environment: dict[str, str]) -> Process:
-    """A process that ends with the cluster, and whose log a failed test shows."""
+    """Starts a process that `cluster.close` will kill, and whose log is shown if the test fails."""
     process = cluster.workers[name] = Process(name, command, cluster.directory / "logs" / f"{name}.log", environment)
     process.start()
     return process

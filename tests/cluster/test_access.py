@@ -1,4 +1,4 @@
-"""Tokens on real nodes: protection is switched on under load, a token is revoked, and a lost one is replaced."""
+"""Access control on real nodes: it is turned on under load, a token is revoked, and a lost admin token is replaced."""
 
 import asyncio
 import json
@@ -77,12 +77,12 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     await refuse_a_worker(cluster, tokens)
     await revoke_everywhere(cluster, nodes, tokens["early"])
 
-    # A node that is cut off answers reads by its old state, changes nothing, and gives a backup.
+    # A partitioned node authorizes reads by its stale state, refuses writes, and can still make a backup.
     cluster.links.isolate(3)
     await typed(nodes[:2], "token revoke late")
     async with Client(nodes[2:], token=tokens["late"]) as late, grpc.aio.insecure_channel(nodes[2]) as channel:
         assert (await late.who_am_i()).caller.name == "late"
-        # A plain call ends with the node's own answer; a client would repeat it until its timeout.
+        # A raw gRPC call returns the node's error. The SDK's client would retry until its timeout.
         create = job_pb2.CreateJobRequest(job=job_pb2.Job(handler="work", cron=job_pb2.Cron(expression="@yearly")))
         metadata = TokenSource(tokens["ann"]).metadata()
         with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -97,7 +97,7 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     with closing(Machine(Store(restored / "state"), node_id=1)) as machine:
         assert (machine.access.mode, "late" in machine.access.by_name) == (access_pb2.ACCESS_MODE_ENFORCE, True)
 
-    # The manual's way back from a lost admin token.
+    # These steps follow the manual's recovery from a lost admin token.
     (tmp_path / "admin.token").write_text("r" * 32)
     await asyncio.to_thread(cluster.nodes[1].terminate)
     with (cluster.directory / "node-1.toml").open("a") as file:
@@ -153,7 +153,7 @@ def connect(channel: grpc.aio.Channel, token: str) -> Any:
 
 
 async def answer_to(stream: Any, **hello: Any) -> Any:
-    """The first message, or the status with which the stream ends."""
+    """Sends a Hello. Returns the first response, or the status with which the stream ends."""
     try:
         await stream.write(worker_pb2.WorkerMessage(hello=worker_pb2.Hello(worker="w", **hello)))
         return await stream.read()
@@ -166,7 +166,7 @@ async def refuse_a_worker(cluster: Cluster, tokens: dict[str, str]) -> None:
         async with working([cluster.addresses[1]], "wrong", []) as serving:
             await asyncio.wait([serving], timeout=DEADLINE_S)
     async with grpc.aio.insecure_channel(cluster.addresses[1]) as channel:
-        # These refusals come before the Hello. If a write meets one, gRPC reports INTERNAL instead.
+        # The node refuses these streams before the Hello. A write that raced with the refusal would fail with INTERNAL.
         for name in ("api", "early"):
             assert await connect(channel, tokens[name]).code() == grpc.StatusCode.PERMISSION_DENIED
         assert await connect(channel, "").code() == grpc.StatusCode.UNAUTHENTICATED

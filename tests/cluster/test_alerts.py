@@ -37,7 +37,7 @@ def configure(cluster: Cluster, receiver: Receiver, more: str = "") -> None:
 
 
 def expect(receiver: Receiver, types: list[str], *kinds: str) -> None:
-    """Waits for the first messages of each kind. On a busy machine, a new breach may follow them."""
+    """Waits for the first messages of each alert kind, and checks their types. A busy machine may raise more later."""
     until(lambda: all(len(receiver.types_of(kind)) >= len(types) for kind in kinds), f"{types} of {kinds}")
     assert [receiver.types_of(kind)[: len(types)] for kind in kinds] == [types] * len(kinds)
 

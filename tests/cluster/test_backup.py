@@ -1,4 +1,4 @@
-"""A backup of a cluster under load becomes a new cluster, which goes on where the backup was made."""
+"""A backup of a cluster under load is restored as a new cluster, which resumes from the point of the backup."""
 
 import json
 from pathlib import Path
@@ -14,7 +14,7 @@ NEW = "restored"
 
 
 def restored(backup: Path, directory: Path) -> Cluster:
-    """Three nodes of a new cluster, not started, each made from the backup by the command of the manual."""
+    """Restores the backup to three nodes of a new cluster with `raftsched restore`, and returns it unstarted."""
     cluster = Cluster(directory)
     for number in cluster.nodes:
         config = directory / f"node-{number}.toml"
@@ -48,11 +48,11 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
             assert json.loads(there[job_id].payload)["key"] == key
         assert not any(b"after the backup" in job.payload for job in there.values())
 
-        # What the old cluster's worker held is leased anew, once that worker's session has ended for want of renewal.
+        # The old worker's session expires in the new cluster, and its execution is then leased again.
         new.start_worker("new-worker")
         assert new.api.executions(held)[0].id == executing.id
         until(lambda: is_held_by_another(new, held, executing), "what was leased is leased again")
-        # Recurring jobs go on, dispatched by nodes of the new cluster: by which depends on the worker's credits.
+        # Recurring jobs continue. Any node of the new cluster may dispatch them, depending on the worker's credit.
         run_before = {key: count_ended(new, confirmed[key]) for key in ("every-tick", "latest-tick")}
         until(
             lambda: all(count_ended(new, confirmed[key]) > count for key, count in run_before.items()),
@@ -114,8 +114,8 @@ def test_nodes_of_the_old_cluster_and_of_the_new_refuse_each_other(cluster: Clus
     command("restore", file, "--data", stray, "--id", 2, "--cluster-id", NEW)
     victim = cluster.nodes[2]
     victim.terminate()
-    # An operator who mixes up directories: the old settings do not open it, and with the new name the old nodes refuse
-    # it.
+    # An operator mixes up data directories. The node refuses the directory under the old cluster id. Under the new
+    # cluster id it starts, but the old nodes refuse it.
     config = cluster.directory / "node-2.toml"
     settings = config.read_text()
     config.write_text(settings.replace(str(cluster.data_dir(2)), str(stray)))

@@ -1,6 +1,6 @@
-"""Bad input over the wire, one case per kind: a typed error that names field and reason.
+"""Each kind of bad input to the gRPC API gives a typed error that names the field and the reason.
 
-The fixture calm_cluster requires that after each case the nodes live and hold the same state: nothing half-written.
+After each case, the `shared_cluster` fixture checks that all nodes are alive and have equal digests.
 """
 
 import math
@@ -126,7 +126,7 @@ def nodes(calm_cluster: Cluster) -> list[Node]:
 
 
 def create(nodes: list[Node], job: Job, request_id: str | None = None) -> job_pb2.CreateJobResponse:
-    """At whichever node, followers and leader alike, once."""
+    """Sends one CreateJob to a random node, leader or follower, without a retry."""
     request = job_pb2.CreateJobRequest(job=job, request_id=uuid.uuid4().hex if request_id is None else request_id)
     return random.choice(nodes).jobs.CreateJob(request, timeout=15)
 
@@ -184,7 +184,7 @@ def test_a_run_at_in_the_past_means_now(calm_cluster: Cluster) -> None:
 
 
 def test_fields_that_the_server_does_not_know_are_refused(nodes: list[Node]) -> None:
-    # Field 500, a varint: as a newer client would send it.
+    # These bytes encode field 500 as a varint, as a newer client might send it.
     newer_filter = job_pb2.JobFilter.FromString(b"\xa0\x1f\x01")
     request = job_pb2.ListJobsRequest(filter=newer_filter)
     assert refused(lambda: nodes[1].jobs.ListJobs(request, timeout=10)) == (INVALID, "INVALID_FIELD", ["filter"])

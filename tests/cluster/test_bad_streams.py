@@ -1,6 +1,6 @@
-"""Worker streams that break the protocol or flood: they end with a typed error, and others are served.
+"""Worker streams that violate the protocol or flood a node end with a typed error, and other workers are still served.
 
-That the nodes live after each case and hold the same state, the fixture calm_cluster requires.
+After each case, the `shared_cluster` fixture checks that all nodes are alive and have equal digests.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,7 +22,7 @@ QUEUE = "bad-streams"
 
 @pytest.fixture
 def stream(calm_cluster: Cluster) -> Iterator[RawWorker]:
-    """A new stream to some node that has not said hello."""
+    """A new worker stream to node 2, on which no Hello has been sent."""
     with RawWorker(calm_cluster.node(2)) as worker:
         yield worker
 
@@ -153,9 +153,9 @@ def test_a_stream_that_floods_is_slowed_or_ended_and_the_node_serves_the_others(
     stream.hello("flood", QUEUE)
     for number in range(1, 20_001):
         stream.send(make(number))
-    # While the flood is in the pipes.
+    # Another worker is served while the flood is still in flight.
     require_still_of_use(calm_cluster)
-    # It may be read to its end, slowly; if it is ended, then for this reason.
+    # The node may read the whole flood slowly. If it ends the stream instead, the reason must be OVERLOADED.
     error = stream.end(5.0)
     if error is not None:
         assert error_of(error)[:2] == (EXHAUSTED, "OVERLOADED")

@@ -17,12 +17,12 @@ from tests.waiting import until
 
 PAGE = 4_096
 VICTIM = 2
-# Far enough away not to run during a test: what is flipped in it stays where it is.
+# Jobs that are due this far ahead do not run during a test, so a corrupted row is not rewritten.
 LATER_MS = 3_600_000
 
 
 def positions_of(file: Path, text: bytes) -> list[int]:
-    """Everywhere a text stands in a file; pages that are not in use may hold it too."""
+    """Returns every offset of `text` in the file, including those in LMDB's free pages."""
     data = file.read_bytes()
     found, at = [], data.find(text)
     while at >= 0:
@@ -41,13 +41,13 @@ def flip(file: Path, positions: Sequence[int], bit: int = 0) -> None:
 
 
 def verify(cluster: Cluster, exit_code: int | None = 0) -> dict[int, dict[str, Any]]:
-    """What `cluster verify` says of each node."""
+    """Runs `cluster verify`, and returns its result for each node id."""
     told = command("cluster", "verify", "--json", nodes=cluster.addresses.values(), exit_code=exit_code)
     return {node["id"]: node for node in told.document["nodes"]}
 
 
 def start_or_stop(cluster: Cluster, number: int) -> bool:
-    """Starts the node; whether it serves. One that does not has said how to repair it."""
+    """Starts the node, and returns whether it serves. If it exits instead, its log must name the repair command."""
     node = cluster.nodes[number]
     node.start()
 
@@ -64,7 +64,7 @@ def start_or_stop(cluster: Cluster, number: int) -> bool:
 
 
 def repair(cluster: Cluster, number: int) -> None:
-    """What the manual says: stop, repair, start."""
+    """Repairs the node as the manual says: stop it, run `raftsched repair`, start it."""
     cluster.nodes[number].kill()
     command("repair", "--data", cluster.data_dir(number))
     cluster.nodes[number].start()
@@ -73,7 +73,7 @@ def repair(cluster: Cluster, number: int) -> None:
 
 @pytest.fixture
 def filled(cluster: Cluster) -> Cluster:
-    """Jobs of all ages, in a log and a state of many pages."""
+    """A cluster with 1,000 future jobs, so that its log and state files have many pages."""
     ledger = Ledger(cluster)
     for turn in range(4):
         ledger.batch({f"later-{turn}-{index}": now_ms() + LATER_MS for index in range(250)})
@@ -123,7 +123,7 @@ def test_damage_under_a_running_node_is_found_while_the_others_go_on(cluster: Cl
     cluster.write_states()
     victim = next(number for number in cluster.nodes if number != cluster.leader())
     state = cluster.data_dir(victim) / "state" / "data.mdb"
-    # LMDB maps the file: the running node sees it at once.
+    # LMDB memory-maps the file, so the running node sees the flipped bits at once.
     flip(state, positions_of(state, b"later-123"))
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(100)})
 
@@ -139,7 +139,7 @@ def test_damage_under_a_running_node_is_found_while_the_others_go_on(cluster: Cl
 
     repair(cluster, victim)
     assert {told["verdict"] for told in verify(cluster).values()} == {"SAME"}
-    # Only what is due soon has to run.
+    # The jobs that are due in an hour are left out of the final check.
     for key in [key for key in ledger.entries if key.startswith("later")]:
         del ledger.entries[key]
     finish(ledger)

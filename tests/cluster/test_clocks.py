@@ -1,4 +1,4 @@
-"""Clocks of nodes and workers jump by an hour while jobs run: none early, none twice, and no silence."""
+"""The clocks of nodes and workers jump by an hour. No job runs early or twice, and firing does not stall."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -16,11 +16,11 @@ from tests.cluster.load import finish, start_load, wait_progress
 from tests.waiting import PATIENCE, let_last, until
 
 HOUR_S = 3_600
-# Longer than the session's ttl: were leases judged by the clock that jumped, they would end meanwhile.
+# This exceeds the session TTL, so leases would expire if their expiry depended on the clock that jumped.
 JUMP_LASTS_S = 4.0
-# Until every node has heard that a clock is right again: two that are wrong at once would be a majority.
+# The time until every node has learnt that a clock is correct again. Two wrong clocks at once would be a majority.
 HEARD_S = 1.5
-# Without any jump two seconds; an election and a busy machine may come in between.
+# The normal gap between runs is two seconds. This bound allows for an election and a busy machine.
 LONGEST_SILENCE_MS = 8_000
 
 
@@ -43,7 +43,7 @@ def cluster(tmp_path: Path, clocks: dict[str, Clock]) -> Iterator[Cluster]:
 
 
 def longest_silence_ms(ledger: Ledger) -> int:
-    """Between two starts of the job that recurs every two seconds."""
+    """Returns the longest gap between two starts of the job that recurs every two seconds."""
     starts = sorted(run.started_ms for run in ledger.cluster.runs() if run.key == "every-tick")
     return max(later - earlier for earlier, later in pairwise(starts))
 
@@ -57,7 +57,7 @@ def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: di
 
     leader = cluster.leader()
     clocks[f"node-{leader}"].set_off(jump_s)
-    # Its clock would become everybody's: it gives up leading.
+    # The leader steps down, because its wrong clock would otherwise become the replicated clock.
     until(lambda: cluster.leader() != leader, "another node leads")
     let_last("the old leader's clock is off", JUMP_LASTS_S)
     wait_progress(ledger, 5)

@@ -1,4 +1,4 @@
-"""Damaged files of one node are noticed, the others go on, and the node is rebuilt from them."""
+"""A node detects its corrupt files and stops. The other nodes keep serving, and the node is rebuilt from them."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -21,7 +21,7 @@ def cut_in_half(file: Path) -> None:
 
 
 def overwrite(file: Path) -> None:
-    """Every page after LMDB's two meta pages becomes another."""
+    """Overwrites every page after LMDB's two meta pages."""
     with file.open("r+b") as data:
         data.seek(2 * PAGE)
         data.write(b"\xa5" * (file.stat().st_size - 2 * PAGE))
@@ -36,7 +36,8 @@ def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
     ledger = Ledger(cluster)
     ledger.batch({f"before-{index}": now_ms() + 200 for index in range(300)})
     cluster.wait_drained()
-    # Without the jobs, the second half of the state's file may hold only free pages, whose loss is no damage.
+    # Until the jobs are committed, the second half of the state file may have only free pages. Losing those is
+    # harmless.
     cluster.write_states()
     leader = cluster.leader()
     victim = next(number for number in cluster.nodes if number != leader)
@@ -47,7 +48,7 @@ def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
     node = cluster.nodes[victim]
     node.start()
     until(lambda: not node.alive, "the damaged node has stopped")
-    assert "STORE_CORRUPT" in node.tail() or "damaged" in node.tail()
+    assert "STORE_CORRUPT" in node.tail() or "corrupt" in node.tail()
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(300)})
 
     cluster.empty_data_dir(victim)

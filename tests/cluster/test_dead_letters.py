@@ -1,4 +1,4 @@
-"""Executions that ran out of attempts: kept with their error, and replayed once however often that is asked."""
+"""An execution that runs out of attempts becomes a dead letter. Repeated requests to replay it replay it only once."""
 
 import uuid
 
@@ -44,7 +44,7 @@ def test_attempts_that_ran_out_end_among_the_dead_letters_and_a_replay_runs_once
         assert (letter.execution.job_id, letter.execution.attempt) == (job_id, 3)
         assert letter.execution.error == "attempt 3 failed"
 
-        # Asked through every node at once, as an impatient operator may.
+        # The replay is requested on every node at once, with different request ids.
         replays = [
             node.executions.ReplayDeadLetters.future(
                 execution_pb2.ReplayDeadLettersRequest(

@@ -1,4 +1,4 @@
-"""Names that are given up and taken again all the time: whoever asks sees the last write, on every node."""
+"""Jobs are deleted and created again under the same name. A linearizable read on any node sees the last write."""
 
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +10,7 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
 
-# Side by side, so that they share the rounds of the quorum.
+# This many names are tested concurrently, so that their writes share Raft round trips.
 NAMES = 5
 ROUNDS = 200
 
@@ -23,7 +23,7 @@ def test_jobs_are_deleted_and_created_again_under_their_names_a_thousand_times(c
 
 
 def delete_and_create(cluster: Cluster, name: str) -> None:
-    """Through another node each time."""
+    """Creates and deletes a job repeatedly, through a different node each time, and reads it on all nodes."""
     job = job_pb2.Job(handler="h", name=name, run_at=timestamp(now_ms() + 3_600_000))
     read = job_pb2.GetJobRequest(name=job_pb2.JobName(name=name), read=job_pb2.ReadOptions(linearizable=True))
     nodes = cluster.api.nodes

@@ -1,4 +1,4 @@
-"""A workflow goes on, each of its jobs once, though the leader is killed while its upstreams end."""
+"""A workflow continues, and its join gets one execution, although leaders are killed while the upstreams finish."""
 
 import json
 import random
@@ -64,6 +64,6 @@ def test_a_join_of_500_with_ten_failures_runs_once_though_two_leaders_are_killed
     assert not cluster.api.executions(strict_id)
     ends = [run.started_ms for run in cluster.runs() if run.key in names]
     joins = [run.started_ms for run in cluster.runs() if run.key == "join"]
-    # A handler may be begun again when its worker's lease was lost; the join's execution is one all the same.
+    # The join has one execution, but its handler may start again after a lost lease.
     assert joins
     assert min(joins) >= max(ends)

@@ -1,4 +1,4 @@
-"""Services share a queue, are deployed under load and meet jobs that kill them: no other job loses an attempt."""
+"""Services share a queue, are deployed under load, and get jobs that kill workers. No other job loses an attempt."""
 
 import threading
 from collections.abc import Iterator

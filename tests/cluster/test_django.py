@@ -18,7 +18,7 @@ from tests.waiting import DEADLINE_S, until
 
 ONCE = RetryPolicy(max_attempts=1)
 DATABASE = "django_worker"
-# Threads that keep a connection, coroutines that run beside them, the relay, and a handler's process.
+# Ten handler threads, ten concurrent coroutines, the outbox relay and one handler process each have a connection.
 MOST_CONNECTIONS = 10 + 10 + 1 + 1
 
 
@@ -30,7 +30,7 @@ class Shop:
     environment: dict[str, str]
 
     def send(self, handler: str, count: int, seconds: float, queue: str = "default") -> list[int]:
-        """Each job has a single attempt."""
+        """Creates `count` jobs with a single attempt each, and returns their ids."""
         payloads = ({"note": f"{handler}-{number}", "seconds": seconds} for number in range(count))
         return list(self.client.create_many(JobSpec(handler, payload=one, retry=ONCE, queue=queue) for one in payloads))
 
@@ -48,7 +48,7 @@ class Shop:
 
 @pytest.fixture(scope="module")
 def shop(postgres: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """Connections may live for ever, and Django checks none by itself: the hardest settings for a worker."""
+    """A Django worker with the hardest settings: persistent connections, and no health checks by Django."""
     with postgres.connect() as connection:
         connection.execute(f"CREATE DATABASE {DATABASE}")
     cluster = Cluster(tmp_path_factory.mktemp("django") / "cluster", nodes=1, session_ttl_ms=30_000)

@@ -1,6 +1,4 @@
-"""A reader follows docs/django.md and docs/outbox.md in an empty directory, and the examples work as they
-are printed.
-"""
+"""The examples in docs/django.md and docs/outbox.md work as printed, in an empty directory."""
 
 import os
 import re
@@ -55,7 +53,7 @@ with LocalCluster(shop.app) as cluster:
 
 
 def save_blocks(page: Path, directory: Path) -> None:
-    """The first line of each block names its file."""
+    """Saves the page's Python blocks below `directory`. The first line of each block names its file."""
     for block in code_blocks(page, "python"):
         name, is_added = FIRST_LINE.match(block).groups()
         (directory / name).parent.mkdir(exist_ok=True)

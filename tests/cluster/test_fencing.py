@@ -1,4 +1,4 @@
-"""One valid lease per execution: what a stale token may not do, spoken over bare worker streams."""
+"""An execution has at most one valid lease. Raw worker streams show what a stale fencing token cannot do."""
 
 import uuid
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ def test_a_stale_token_is_refused_and_the_worker_is_told(calm_cluster: Cluster, 
     lease = first.lease()
     (execution_id,) = lease.execution_ids
 
-    # It never sends a heartbeat; its session ends, and the stream says so.
+    # The worker sends no heartbeat, so its session expires, and the node reports that on the stream.
     assert first.receive("session_lost", 30.0).session_lost.reason
     second = streams.enter_context(RawWorker(calm_cluster.node(2)))
     second.hello("heir", queue)
@@ -86,7 +86,7 @@ def test_one_ack_may_hold_stale_and_valid_executions(calm_cluster: Cluster, stre
 
 
 def test_a_lease_that_did_not_arrive_is_given_to_another(calm_cluster: Cluster, streams: ExitStack) -> None:
-    """A worker whose heartbeats do not list a lease does not know of it."""
+    """If a worker's heartbeats do not list a lease, the cluster concludes that the lease never arrived."""
     queue, (job_id,) = queued_jobs(calm_cluster)
     forgetful = streams.enter_context(RawWorker(calm_cluster.node(1)))
     forgetful.hello("forgetful", queue)

@@ -1,4 +1,7 @@
-"""A cluster has grown from one node, whose peers still name only itself. That node then loses its directory."""
+"""A cluster has grown from one node, whose `peers` setting still names only itself. That node then loses its data.
+
+It must rejoin the cluster instead of bootstrapping a second one.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +16,7 @@ from tests.waiting import until
 
 @pytest.fixture
 def grown(tmp_path: Path) -> Iterator[Cluster]:
-    """All three nodes are down, and node 1 is empty."""
+    """A cluster that grew from one node to three. All nodes are stopped, and node 1 has lost its data."""
     cluster = Cluster(tmp_path / "cluster", nodes=1, machines={1: Machine(environment={"RAFTSCHED_NEW_CLUSTER": ""})})
     try:
         cluster.start()
@@ -26,7 +29,7 @@ def grown(tmp_path: Path) -> Iterator[Cluster]:
                     lambda: all(node.role != NodeRole.LEARNER for node in client.status(linearizable=True).nodes),
                     "it votes",
                 )
-            assert "could found a second cluster" in " ".join(client.status().warnings)
+            assert "could bootstrap a second cluster" in " ".join(client.status().warnings)
         cluster.wait_equal_digests()
         for node in cluster.nodes.values():
             node.kill()
@@ -50,7 +53,7 @@ def test_it_waits_for_members_that_are_late(grown: Cluster) -> None:
     for number in (2, 3):
         grown.nodes[number].freeze()
     grown.nodes[1].start()
-    until(lambda: "members get 5 s to call" in grown.nodes[1].tail(), "node 1 would have stood for election")
+    until(lambda: "members get 5 s to connect" in grown.nodes[1].tail(), "node 1 would have stood for election")
     for number in (2, 3):
         grown.nodes[number].thaw()
     rejoins(grown)
@@ -64,7 +67,7 @@ def test_it_stops_if_it_has_founded_a_cluster_and_never_founds_one_if_told_so(gr
     for number in (2, 3):
         grown.nodes[number].start()
     until(lambda: not first.alive, "node 1 stops")
-    assert "has founded a cluster of its own" in " ".join(first.tail().split())
+    assert "has bootstrapped its own cluster" in " ".join(first.tail().split())
 
     for number in (2, 3):
         grown.nodes[number].freeze()

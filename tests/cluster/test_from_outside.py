@@ -1,4 +1,4 @@
-"""An operator outside a container has pipes and one forwarded port."""
+"""Backup, restore and verification work from outside a container, with only pipes and one forwarded port."""
 
 from pathlib import Path
 
@@ -20,7 +20,7 @@ def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_clu
         options = ["--data", str(tmp_path), "--id", "1", "--cluster-id", cluster_id]
         return CliRunner().invoke(main, ["restore", "-", *options], input=content)
 
-    assert "- is cut short" in restore(backup.stdout_bytes[:-100], "new").stderr
+    assert "- is truncated" in restore(backup.stdout_bytes[:-100], "new").stderr
     assert restore(backup.stdout_bytes, "raftsched").exit_code == 2
     assert restore(backup.stdout_bytes, "new").exit_code == 0
     assert (tmp_path / "state" / "data.mdb").exists()

@@ -1,4 +1,4 @@
-"""Jobs fill the disks of all nodes: no node ends, work goes on, and deleting jobs makes room for new ones."""
+"""Jobs fill the disks of all nodes. New jobs are refused, existing jobs still run, and deleting jobs frees space."""
 
 import itertools
 import uuid
@@ -21,7 +21,8 @@ from tests.waiting import DEADLINE_S, PATIENCE, until
 
 DISK_MEBIBYTES = 112
 QUEUE = "registered"
-# These jobs fit on a disk. Further ones come one by one: a second's worth must fit in the reserve.
+# These batches fit on a disk. Later jobs are created one by one, because one second of creates must fit in the disk
+# reserve.
 BATCHES, BATCH = 4, 32
 BATCH_PAYLOAD, PAYLOAD = bytes(224 << 10), bytes(32 << 10)
 HOUR_MS = 3_600_000
@@ -42,9 +43,9 @@ def disks(tmp_path: Path) -> Iterator[list[Disk]]:
 
 @pytest.fixture
 def cluster(tmp_path: Path, disks: list[Disk], reserve: str) -> Iterator[Cluster]:
-    """Each node has a small disk of its own."""
+    """Three nodes, each on a separate small disk."""
     machines = {number: Machine(data_dir=disk.path / "data") for number, disk in enumerate(disks, 1)}
-    # A short log: it would fill such disks by itself.
+    # The Raft log is kept short, because a log of the default length would fill these disks.
     cluster = Cluster(tmp_path / "cluster", machines=machines, log_keep_entries=16, disk_reserve=reserve)
     try:
         yield cluster.start()
@@ -62,7 +63,7 @@ def one_more() -> job_pb2.CreateJobRequest:
 
 
 def refusal_by(cluster: Cluster, number: int, request: job_pb2.CreateJobRequest) -> str:
-    """The reason; empty when the job was taken."""
+    """Sends the request to one node. Returns the reason of the refusal, or "" if the job was accepted."""
     try:
         cluster.node(number).jobs.CreateJob(request, timeout=DEADLINE_S)
     except grpc.RpcError as error:
@@ -86,7 +87,7 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     registered_id = cluster.api.create(registered).job.id
     accepted = one_more()
     assert not refusal_by(cluster, 1, accepted)
-    # The log's file keeps the size of these batches. After more of them, an empty store would barely have room again.
+    # The log file never shrinks. With more batches, deleting all jobs would barely free enough space.
     for _ in range(BATCHES // 2):
         cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
     reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
@@ -128,7 +129,7 @@ def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs
         disk.fill()
 
     def grow() -> list[int]:
-        """Changes are taken even when new work is refused. Returns the nodes that have stopped."""
+        """Enlarges one job's payload, which is allowed while new jobs are refused. Returns the stopped nodes."""
         request = job_pb2.UpdateJobRequest(job=job_pb2.Job(id=small.pop(), payload=BATCH_PAYLOAD))
         request.update_mask.paths.append("payload")
         with suppress(grpc.RpcError):

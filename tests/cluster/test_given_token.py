@@ -1,4 +1,4 @@
-"""`token create --from-file --replace`, as a deployment repeats it."""
+"""`token create --from-file --replace` is safe to repeat in every deployment."""
 
 from pathlib import Path
 from typing import Any

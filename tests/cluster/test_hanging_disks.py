@@ -1,4 +1,4 @@
-"""A node whose disk hangs says so in every way, and the others go on."""
+"""A node whose disk hangs reports that in its status, health checks and responses. The other nodes keep serving."""
 
 from contextlib import closing
 from pathlib import Path
@@ -23,7 +23,7 @@ def is_ready_by_grpc(address: str) -> bool:
 
 
 def test_a_node_is_stalled_while_its_disk_hangs(tmp_path: Path) -> None:
-    """A leader flushes in a thread of its own, and a follower with a quick disk on the core thread."""
+    """Tests both roles: a leader flushes on a background thread, but a follower with a fast disk on the core thread."""
     library, objection = compiled(Path(__file__).with_name("hang_shim.c"))
     if objection:
         pytest.skip(objection)

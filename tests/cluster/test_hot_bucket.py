@@ -1,4 +1,4 @@
-"""Thousands of jobs due in the same second, and the nodes that drain them paused, killed or out of disk meanwhile."""
+"""A hot bucket, thousands of jobs due in the same second, is worked off while nodes freeze, die or run out of disk."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -15,21 +15,21 @@ from tests.cluster.processes import now_ms
 from tests.waiting import let_last, until
 
 BUCKET = 3_000
-# Sixteen slots then need eleven seconds, so the bucket outlasts the three in which a cluster notices a fault.
+# The workers' sixteen slots then need eleven seconds, which is longer than the three seconds to detect a fault.
 HANDLER_MS = 60
-# How long workers get no answers before their connections break: they have sent results by then.
+# Responses to workers are stalled for this long before the connections break, so that acks are in flight then.
 ANSWERS_HELD_S = 0.4
 DISK_MEBIBYTES = 64
 
 
 def fill_bucket(ledger: Ledger) -> None:
-    """All due at the same moment, with handlers that take a while, so that many are under way at any time."""
+    """Creates jobs that are all due at one moment. Their handlers sleep, so that many are running at any time."""
     due_ms = now_ms() + 2_500
     ledger.batch({f"hot-{index}": due_ms for index in range(BUCKET)}, sleep_ms=HANDLER_MS)
 
 
 def draining_follower(cluster: Cluster) -> int:
-    """The follower that dispatches most shards."""
+    """Returns the follower that owns the most shards of the due index."""
     leader = cluster.leader()
 
     def find() -> int | None:

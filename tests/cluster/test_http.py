@@ -1,4 +1,4 @@
-"""The HTTP ports of real nodes: one API on every member, and the way to another member when a node dies."""
+"""Every node serves the same REST API, and a browser can fail over to another node when its node dies."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""One request id is one job, however often and wherever it is asked for."""
+"""One request id creates one job, however often it is sent and to whichever node."""
 
 import uuid
 
@@ -26,7 +26,7 @@ def test_a_thousand_concurrent_creates_with_one_key_over_all_nodes_make_one_job(
         try:
             answers.append(call.result())
         except grpc.RpcError as error:
-            # A node may say that it has too much to do, never anything else.
+            # A node may refuse a request with a retryable error under this load, but with no other error.
             if error.code() not in RETRYABLE:
                 raise
             answers.append(calm_cluster.api.create(request.job, request.request_id))
@@ -65,7 +65,7 @@ def test_a_batch_with_one_key_is_made_once_and_a_taken_name_undoes_all_of_it(cal
 
 
 def test_what_one_node_confirmed_the_others_show_when_asked_to(calm_cluster: Cluster) -> None:
-    """Linearizable reads, and reads at the index that the create was answered with."""
+    """Covers linearizable reads, and reads whose `min_index` is the index that the create returned."""
     for index in range(20):
         created = calm_cluster.api.create(future_job("read-back"), node=calm_cluster.api.nodes[index % 3])
         other = calm_cluster.api.nodes[(index + 1) % 3]

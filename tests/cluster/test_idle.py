@@ -1,4 +1,4 @@
-"""A cluster without work hardly uses the processor: no busy loop. The exact bound is in bench/idle.py."""
+"""An idle cluster uses little CPU, so it has no busy loop. bench/idle.py has the exact bound."""
 
 from bench.idle import idle_percent
 from tests.cluster.harness import Cluster

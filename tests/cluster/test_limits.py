@@ -1,4 +1,4 @@
-"""A tenant with far more to do than its limit lets through, beside one that has a single job now and then."""
+"""A throttled tenant with a large backlog does not delay another tenant that has an occasional job."""
 
 import statistics
 import uuid
@@ -10,7 +10,7 @@ from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
 from tests.waiting import PATIENCE, until
 
-# More than pumps let become ready while workers could use it.
+# This is more than the fire loop makes ready ahead of the workers' demand.
 BACKLOG = 20_000
 BATCH = 10_000
 PROBES = 5
@@ -24,7 +24,7 @@ def put_limit(cluster: Cluster, **fields: object) -> None:
 
 
 def create(cluster: Cluster, tenant: str, keys: list[str], sleep_ms: int) -> int:
-    """One-offs that are due at once; when they were asked for."""
+    """Creates one-offs that are due at once, and returns the time of the request."""
     jobs = []
     for key in keys:
         job = recorded_job(key, sleep_ms=sleep_ms)
@@ -37,13 +37,13 @@ def create(cluster: Cluster, tenant: str, keys: list[str], sleep_ms: int) -> int
 
 
 def started_ms(cluster: Cluster, key: str) -> int:
-    """When the job began, once it has."""
+    """Waits until the job has started, and returns its start time."""
     runs = until(lambda: [run for run in cluster.runs() if run.key == key], f"{key} has started")
     return runs[0].started_ms
 
 
 def most_at_once(runs: list[Run]) -> int:
-    """How many of these overlapped at most, in the eyes of who ran them."""
+    """Returns the largest number of these runs that overlapped, by the workers' logs."""
     moments = [(run.started_ms, 1) for run in runs] + [(run.ended_ms, -1) for run in runs if run.ended_ms is not None]
     under_way = most = 0
     for _, change in sorted(moments):
@@ -63,7 +63,7 @@ def test_a_tenants_job_starts_within_a_second_beside_thousands_of_another(cluste
     for probe in range(PROBES):
         asked_ms = create(cluster, "quiet", [f"quiet-{probe}"], sleep_ms=0)
         delays_ms.append(started_ms(cluster, f"quiet-{probe}") - asked_ms)
-    # The machine may be busy with other things now and then, but not for most probes.
+    # The median tolerates a busy machine during a few probes.
     assert statistics.median(delays_ms) <= STARTS_WITHIN_MS * PATIENCE, delays_ms
 
     runs = cluster.runs()

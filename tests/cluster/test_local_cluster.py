@@ -1,4 +1,4 @@
-"""One application on a real node with a real worker, and on a LocalCluster: both must do and keep the same."""
+"""One application behaves the same, and stores the same results, on a real node and on a LocalCluster."""
 
 import asyncio
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
 
 
 class Scenario:
-    """Sends its jobs when it is made."""
+    """An application that uses many features. The constructor sends its jobs."""
 
     def __init__(self, addresses: list[str] | None) -> None:
         self.app = app = Worker(addresses, name="worker")
@@ -112,7 +112,7 @@ class Scenario:
         return sum(execution.state in ENDED for execution in self.client.find_executions()) == EXECUTIONS
 
     def facts(self) -> list[object]:
-        """Everything but ids and times."""
+        """Returns all observed behaviour and stored results, except for ids and times."""
         client = self.client
         jobs = [(job.handler, job.payload, job.state, job.retry) for job in client.list(linearizable=True)]
         executions = []

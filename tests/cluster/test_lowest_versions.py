@@ -77,7 +77,7 @@ def lowest(requirement: str) -> str:
 
 @pytest.fixture(scope="module")
 def python() -> str:
-    """An interpreter with this checkout and the floors of pyproject.toml. It is kept until the floors change."""
+    """An interpreter with this checkout and the lowest versions in pyproject.toml. It is cached until those change."""
     pins = [*map(lowest, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])]
     version = importlib.metadata.version("raftsched")
     home = Path(sys.prefix) / "releases" / f"lowest-{hashlib.sha256(f'{ROOT}{version}{pins}'.encode()).hexdigest()[:8]}"

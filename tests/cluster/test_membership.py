@@ -1,4 +1,4 @@
-"""The nodes of a cluster at work are exchanged, one by one, by the commands that an operator types."""
+"""The nodes of a cluster under load are replaced one by one, with `cluster add` and `cluster remove`."""
 
 from raftsched.client import SyncClient
 from raftsched.v1 import cluster_pb2
@@ -11,7 +11,7 @@ VOTER, NOT_A_MEMBER = cluster_pb2.NODE_ROLE_VOTER, cluster_pb2.NODE_HEALTH_NOT_A
 
 
 def voters(cluster: Cluster, number: int) -> list[int]:
-    """The nodes that vote, as one node knows."""
+    """Returns the voters according to node `number`, or an empty list if that node does not respond."""
     status = cluster.status(number)
     return [] if status is None else [node.id for node in status.nodes if node.role == VOTER]
 
@@ -60,7 +60,7 @@ def test_all_nodes_but_one_are_exchanged_under_load_and_stay_so_after_a_restart(
     kept = list(cluster.nodes)
     for process in cluster.nodes.values():
         process.kill()
-    # A node that was removed cannot tell how the cluster is.
+    # A removed node cannot report the cluster's status.
     removed = cluster.node(next(iter(cluster.former_nodes)))
     asked = command("cluster", "status", nodes=[removed.address], exit_code=None)
     assert "is not a member (removed, or not added yet)" in asked.output

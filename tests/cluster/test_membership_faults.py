@@ -1,4 +1,4 @@
-"""Nodes are added and removed at the same time, one is cut off, and the leader dies while a snapshot is on its way."""
+"""Nodes are added and removed concurrently, one is partitioned, and the leader dies during a snapshot transfer."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -15,13 +15,13 @@ from tests.cluster.namespaces import require_namespaces
 from tests.waiting import until
 
 VOTER = cluster_pb2.NODE_ROLE_VOTER
-# An operator would wait for these to pass as well.
+# These refusals are temporary, so an operator would retry after them too.
 NOT_NOW = {"MEMBERSHIP_CHANGE_IN_PROGRESS", "LEADER_NOT_READY", "QUORUM_AT_RISK"}
 
 
 @pytest.fixture
 def five(tmp_path: Path) -> Iterator[Cluster]:
-    """Nodes whose logs keep so little that one that joins, or was away, needs a snapshot."""
+    """Five nodes with a Raft log so short that a joining or returning node needs a snapshot."""
     require_namespaces()
     cluster = Cluster(tmp_path / "cluster", nodes=5, namespaces=True, log_keep_entries=32)
     try:
@@ -32,7 +32,7 @@ def five(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def change(cluster: Cluster, what: str, attempt: Callable[[Node], object]) -> None:
-    """Asks any node, until the change is made."""
+    """Retries a membership change on any node until it succeeds."""
 
     def made() -> bool:
         try:
@@ -92,7 +92,7 @@ def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leader
     wait_voters(cluster, set(cluster.nodes))
     wait_progress(ledger, 10)
 
-    # The leader goes at its own word, while another joins.
+    # The leader is removed while another node joins.
     leader = cluster.leader()
     second = cluster.start_joining()
     with ThreadPoolExecutor(2) as pool:

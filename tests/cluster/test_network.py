@@ -1,4 +1,4 @@
-"""Packets between nodes, each in a network namespace, are lost; workers reach every node unless it is unplugged."""
+"""Partitions with real packet loss, in network namespaces. Workers reach every node unless it is unplugged."""
 
 import random
 from collections.abc import Callable, Iterator
@@ -16,7 +16,7 @@ from tests.cluster.raw_worker import RawWorker
 from tests.waiting import let_last, until
 
 BEYOND_THE_LEASE_S = 2 * SESSION_TTL_MS / 1_000
-# A partition lasts so long, then another one comes.
+# Each partition lasts this long before the next one begins.
 PARTITION_S = 4.0
 
 
@@ -67,7 +67,7 @@ def test_what_an_isolated_leader_had_leased_is_refused_once_its_lease_is_over(cl
             new_lease = heir.lease()
             assert list(new_lease.execution_ids) == list(lease.execution_ids)
             assert new_lease.token > lease.token
-            # The isolated node takes it, and can do nothing with it.
+            # The isolated node receives the ack, but cannot commit it.
             late.send_ack(lease.token, *lease.execution_ids)
             assert not heir.ack(new_lease.token, *new_lease.execution_ids).stale_execution_ids
         cluster.namespaces.mend_all()
@@ -90,7 +90,7 @@ def unplug(cluster: Cluster, node: int) -> None:
 
 
 def deafen(cluster: Cluster, node: int) -> None:
-    """It reaches the others, and hears nothing from them."""
+    """Drops the packets from the other nodes to `node`. Its outgoing packets still arrive."""
     for other in cluster.nodes:
         if other != node:
             cluster.namespaces.cut_way(other, node)
@@ -116,7 +116,7 @@ def test_every_job_runs_though_the_leader_is_cut_off_beyond_the_lease(
 
 
 def halves(cluster: Cluster, rng: random.Random) -> list[list[int]]:
-    """The leader is in the smaller half."""
+    """Splits the nodes in two, with the leader in the minority."""
     leader = cluster.leader()
     others = [number for number in cluster.nodes if number != leader]
     rng.shuffle(others)
@@ -124,21 +124,21 @@ def halves(cluster: Cluster, rng: random.Random) -> list[list[int]]:
 
 
 def majorities_ring(cluster: Cluster, rng: random.Random) -> list[list[int]]:
-    """Each node sees a majority, no two the same."""
+    """Connects the nodes in a ring, so that each node reaches a different majority."""
     ring = list(cluster.nodes)
     rng.shuffle(ring)
     return [[ring[index], ring[(index + 1) % len(ring)]] for index in range(len(ring))]
 
 
 def bridge(cluster: Cluster, rng: random.Random) -> list[list[int]]:
-    """Two halves that only one node sees both of."""
+    """Splits the nodes into two groups that have one node in common."""
     line = list(cluster.nodes)
     rng.shuffle(line)
     return [line[:3], line[2:]]
 
 
 def alone(cluster: Cluster, _rng: random.Random) -> list[list[int]]:
-    """The leader sees nobody."""
+    """Isolates the leader."""
     leader = cluster.leader()
     return [[leader], [number for number in cluster.nodes if number != leader]]
 
@@ -147,7 +147,7 @@ PARTITIONS = (halves, majorities_ring, alone, bridge)
 
 
 def partition_again_and_again(cluster: Cluster, *, seconds: int, seed: int) -> None:
-    """Partitions follow one another, healed now and then; recurring jobs fire meanwhile."""
+    """Runs a series of partitions under load, and heals the network after every second one."""
     rng = random.Random(seed)
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)

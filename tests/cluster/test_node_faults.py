@@ -1,4 +1,4 @@
-"""Nodes are killed, frozen and restarted while jobs run: every occurrence runs, on its schedule, on record."""
+"""Nodes are killed, frozen and restarted under load. Every occurrence runs on schedule, or is recorded as skipped."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,7 +28,7 @@ def test_every_job_runs_though_the_leader_is_killed(cluster: Cluster) -> None:
 
     leader = cluster.leader()
     cluster.nodes[leader].kill()
-    # Asked while there is no leader: accepted once there is one, and not lost.
+    # A create that is sent during the election is accepted once there is a leader.
     ledger.once("created-meanwhile", now_ms() + 500)
     cluster.wait_serving(others(cluster, leader))
     wait_progress(ledger, 30)
@@ -77,7 +77,7 @@ def test_every_job_runs_though_the_leader_is_frozen_and_it_follows_when_it_thaws
     cluster.wait_serving(others(cluster, frozen))
     created = ledger.once("created-meanwhile", now_ms() + 500)
     until(lambda: now_ms() >= frozen_at_ms + 6_000, "it was frozen for 6 s", 10.0)
-    # When it thaws it takes itself for the leader; these linearizable reads must not tell what it knew then.
+    # The thawed node still believes that it leads. These linearizable reads must not return its stale state.
     request = job_pb2.GetJobRequest(id=created, read=job_pb2.ReadOptions(linearizable=True))
     reads = [cluster.node(frozen).jobs.GetJob.future(request, timeout=20) for _ in range(50)]
     cluster.nodes[frozen].thaw()
@@ -143,7 +143,7 @@ def test_a_single_node_of_three_accepts_nothing_and_says_why(cluster: Cluster) -
 
 @pytest.fixture
 def graceful_cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes that would wait for calls under way for longer than a test waits for a node to end."""
+    """Three nodes whose `drain_grace` is longer than the time that a test waits for a node to exit."""
     cluster = Cluster(tmp_path / "cluster", drain_grace_s=300)
     try:
         yield cluster.start()
@@ -159,7 +159,7 @@ def test_a_node_that_is_told_to_stop_drains_and_nothing_is_lost(graceful_cluster
     ledger = start_load(cluster, seconds=8)
     wait_progress(ledger, 30)
     leader = cluster.leader()
-    # As a load balancer does; it never ends its call, and must not hold up the node for its whole drain_grace.
+    # A load balancer keeps such a health watch open. It must not delay the node's exit for the whole `drain_grace`.
     watch = health_pb2_grpc.HealthStub(cluster.node(leader).channel).Watch(health_pb2.HealthCheckRequest())
     assert next(watch).status == health_pb2.HealthCheckResponse.SERVING
     assert cluster.nodes[leader].terminate() == 0
@@ -173,7 +173,7 @@ def test_a_node_that_is_told_to_stop_drains_and_nothing_is_lost(graceful_cluster
 
 @pytest.fixture
 def forgetful_cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Three nodes whose logs keep so little that a node that was away needs a snapshot."""
+    """Three nodes with a Raft log so short that a node that was down needs a snapshot."""
     cluster = Cluster(tmp_path / "cluster", log_keep_entries=32)
     try:
         yield cluster.start()
@@ -211,7 +211,7 @@ def test_a_node_behind_the_start_of_the_log_catches_up_by_snapshot_and_counts(
     cluster.wait_serving()
     cluster.wait_equal_digests()
 
-    # From now on it is needed for a majority.
+    # With the third node dead, the node that caught up is needed for a quorum.
     third = next(number for number in others(cluster, leader) if number != away)
     cluster.nodes[third].kill()
     cluster.wait_serving(others(cluster, third))

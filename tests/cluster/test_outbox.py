@@ -20,7 +20,8 @@ from tests.postgres import Postgres
 from tests.shop import MANAGE, alchemy
 from tests.waiting import eventually, until
 
-# A relay's DELETE waits while the test holds this lock, so a kill finds it between handing over and deleting.
+# A relay's DELETE waits while the test holds this lock. A kill then hits the relay after it has registered the jobs,
+# and before it has deleted their rows.
 TRAP = """
 CREATE FUNCTION wait_for_test() RETURNS trigger LANGUAGE plpgsql
     AS $$ BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END $$;
@@ -37,7 +38,7 @@ def value(connection: psycopg.Connection[Any], query: str) -> Any:
 
 @contextmanager
 def trapped_relay(connection: psycopg.Connection[Any]) -> Iterator[str]:
-    """The name of a relay that has handed rows over. Its DELETE never happens."""
+    """Yields the name of a relay that has registered jobs and is blocked in its DELETE. That DELETE is aborted."""
     connection.execute("SELECT pg_advisory_lock(1)")
     backend, name = until(lambda: connection.execute(TRAPPED).fetchone(), "a relay is about to delete")
     yield name
@@ -87,7 +88,7 @@ def test_exactly_the_committed_jobs_exist_after_kills(
             writer.kill()
             leader.start()
             cluster.wait_serving()
-        # A commit that the writer sent before its death has landed once its backend is gone.
+        # Once the writer's backend is gone, any commit that the writer sent before it was killed has finished.
         writers = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = ''"
         until(lambda: value(connection, f"{writers} AND backend_type = 'client backend'") == 1, "the writer has left")
         until(lambda: not value(connection, "SELECT count(*) FROM raftsched_outbox"), "the outbox is empty")

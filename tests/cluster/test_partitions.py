@@ -101,13 +101,13 @@ def test_a_node_that_is_heard_but_hears_nobody_has_no_share_of_the_jobs(linked_c
     leader = cluster.leader()
     deaf = next(number for number in cluster.nodes if number != leader)
     cluster.start_worker("worker-1", addresses=[cluster.addresses[leader]])
-    # It has workers, hence shards.
+    # The node owns shards, because a worker is connected to it.
     cluster.start_worker("worker-2", addresses=[cluster.addresses[deaf]])
     ledger = Ledger(cluster)
     cluster.links.deafen(deaf)
-    # The ledger may read each job back, and every question to the deaf node would take five seconds.
+    # The ledger may read each job back, and every call to the partitioned node would take five seconds.
     cluster.node(deaf).retire()
-    # Each shard has some.
+    # These are enough jobs to put some into every shard.
     ledger.batch({f"deaf-{index}": now_ms() + 1_000 for index in range(3_000)})
     until(ledger.one_offs_done, "all ran meanwhile")
     cluster.links.mend_all()

@@ -1,4 +1,4 @@
-"""All machines lose power under load: what was not synced is gone, what was accepted or confirmed is not."""
+"""All machines lose power under load. Unsynced writes are lost, but no accepted job and no confirmed ack."""
 
 import os
 import subprocess
@@ -24,7 +24,7 @@ CONFIRMED_BEFORE = 60
 
 @pytest.fixture
 def disks(tmp_path: Path) -> Iterator[dict[int, Disk]]:
-    """One for each of three nodes."""
+    """A disk for each of three nodes."""
     require_disks()
     disks: dict[int, Disk] = {}
     try:
@@ -48,7 +48,7 @@ def cluster(tmp_path: Path, disks: dict[int, Disk]) -> Iterator[Cluster]:
 
 
 def lose_all_power(cluster: Cluster, disks: dict[int, Disk]) -> None:
-    """The disks first: nothing that a node writes while others still run may count."""
+    """Cuts the disks' power before it kills the nodes, so that no node persists a write while the others are killed."""
     for disk in disks.values():
         disk.lose_power()
     for node in cluster.nodes.values():
@@ -82,7 +82,7 @@ def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: C
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)
     ledger = start_load(cluster, seconds=8)
-    # One after the other over the loss of power, so that some are just being accepted then.
+    # Jobs are created continuously, so that a create is in flight during the power loss.
     creating = threading.Event()
 
     def create() -> None:

@@ -70,7 +70,7 @@ def set_reserve(cluster: Cluster, number: int, size: str) -> None:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Node 3 has a certificate for two days, and less room than its reserve."""
+    """Three nodes. Node 3 has a certificate that expires in two days, and less free space than its disk reserve."""
     require_program("prometheus")
     authority = make_certificate(tmp_path / "authority", "DNS:authority", days=400)
     (tmp_path / "token").write_text(TOKEN)

@@ -1,4 +1,4 @@
-"""Secrets of every kind are planted in a real cluster, used rightly and wrongly, and then found nowhere."""
+"""A real cluster gets secrets of every kind, in valid and invalid calls. No log or output may reveal them."""
 
 import base64
 import ssl
@@ -23,7 +23,7 @@ from tests.webhook_receiver import Receiver, receiving
 OLD_PASSWORD, PASSWORD = "planted-old-mail-password", "planted-mail-password"
 URL_PASSWORD, URL_KEY, HEADER = "planted-url-password", "planted-url-key", "planted-header"
 WRONG_TOKEN = "planted-wrong-token-0123456789"
-# A fork would show its parent's command line, and this variable rules out a fork.
+# A forked process would show its parent's command line. This variable prevents the fork; see forks.py.
 OWN_PROCESS = {"PYTHONUNBUFFERED": "1"}
 LISTINGS = ("token list", "auth whoami", "audit", "alert list", "alert channel list", "cluster status", "failures")
 PATHS = ("grants", "whoami", "audit", "alerts", "alert-channels", "status", "health", "workers", "dead-letter")
@@ -46,7 +46,7 @@ def mail_server(directory: Path) -> Iterator[int]:
 
 
 class Scene:
-    """Keeps all that anybody was shown."""
+    """Runs commands and HTTP requests against the cluster, and collects all their output in `shown`."""
 
     def __init__(self, cluster: Cluster, receiver: Receiver, patch: pytest.MonkeyPatch) -> None:
         assert cluster.protection is not None
@@ -120,7 +120,7 @@ def use_webhooks(scene: Scene) -> None:
 
 
 def use_mail(scene: Scene) -> None:
-    """The node takes a changed password without a restart."""
+    """Sends mail with a wrong and then the right password. The node reloads the password without a restart."""
     scene.type("alert channel put mail --email ops@example.test")
     send_through(scene, "mail", "STOPPED")
     (scene.files / "smtp").write_text(f"{PASSWORD}\n")

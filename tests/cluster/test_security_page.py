@@ -1,4 +1,4 @@
-"""The three set-ups of the page "Security" work on real nodes as they are printed, and refuse whom they should."""
+"""The three setups in docs/operating/security.md work on real nodes as printed, and refuse the right callers."""
 
 import re
 import shlex
@@ -21,7 +21,7 @@ PAGE = ROOT / "docs" / "operating" / "security.md"
 
 
 class Reader:
-    """Types the page's lines in one directory. Ports of loopback stand for the page's three machines."""
+    """Runs the page's commands in one directory. Three ports on loopback replace the page's three machines."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -35,14 +35,14 @@ class Reader:
         return re.findall(r"```\w+\n(.*?)```", re.sub(r"10\.0\.0\.\d", "127.0.0.1", section), re.DOTALL)
 
     def follow(self, block: str) -> str:
-        """Requires that each line succeeds, and returns the output of the last one."""
+        """Runs each line of the block, asserts that it succeeds, and returns the output of the last line."""
         for line in filter(None, block.splitlines()):
             if (result := self.type(line)) is not None:
                 assert result.exit_code == 0, f"{line}\n{result.output}"
         return result.stdout if result else ""
 
     def type(self, line: str) -> Result | None:
-        """Knows as much of the shell as the page uses. Commands run in this process, which saves their imports."""
+        """Runs one line, with just the shell syntax that the page uses. Commands run in this process, to save time."""
         words = shlex.split(line)
         if words[0] == "umask":
             return None
@@ -64,7 +64,7 @@ class Reader:
 
     def start(self, arguments: list[str], variables: dict[str, str]) -> None:
         def found(word: str) -> str:
-            """Processes start in another directory."""
+            """Makes a file name absolute, because the process starts in another directory."""
             return str(self.directory / word) if Path(word).is_file() else word
 
         command = [sys.executable, "-m", "raftsched.cli.main", *map(found, arguments)]

@@ -1,4 +1,4 @@
-"""A worker with one bare stream: the nodes keep the rules that it does not know."""
+"""A minimal worker with a single stream is enough: the nodes route cancels to it and enforce the result size."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -64,7 +64,7 @@ def test_an_execution_that_was_dropped_too_late_for_its_cancel_is_leased_again(c
     queue, (job_id,) = queued_jobs(calm_cluster)
     with RawWorker(calm_cluster.node(1)) as worker:
         lease = take(worker, queue)
-        with pytest.raises(grpc.RpcError, match="did not say in time"):
+        with pytest.raises(grpc.RpcError, match="did not report in time"):
             calm_cluster.api.cancel(job_id, calm_cluster.node(2))
         answer(worker, begun=False)
         assert worker.lease().execution_ids == lease.execution_ids

@@ -1,4 +1,4 @@
-"""Real nodes, workers and clients take renewed certificates without a restart."""
+"""Real nodes, workers and clients reload rotated certificates without a restart."""
 
 import os
 import signal
@@ -30,7 +30,7 @@ app.run()
 
 
 def shown_at(port: int) -> bytes | None:
-    """The certificate of a port on this machine. TLS 1.3 shows it before it judges the caller's."""
+    """Returns the certificate of a local port. In TLS 1.3 the server sends it before it checks the client's."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(["h2", "http/1.1"])
@@ -39,7 +39,7 @@ def shown_at(port: int) -> bytes | None:
 
 
 def hand_out(files: config.TlsFiles, directory: Path) -> config.TlsFiles:
-    """Copies the files to a machine's directory."""
+    """Copies the TLS files to a machine's directory, each by an atomic rename, and returns the copies."""
     directory.mkdir(exist_ok=True)
     copies = []
     for file in (files.certificate, files.key, files.authority):

@@ -1,4 +1,4 @@
-"""Nodes verify themselves and warn of their open ports without being asked."""
+"""Nodes verify their data periodically, and warn about ports without TLS, with no command from an operator."""
 
 from contextlib import closing
 from pathlib import Path

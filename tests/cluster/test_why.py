@@ -1,4 +1,4 @@
-"""A queue's pause reaches every node, and the last node left can still explain it."""
+"""A queue's pause is replicated to every node, and `why` still explains it on a node without a quorum."""
 
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster

@@ -1,4 +1,4 @@
-"""Workers are killed and frozen while they run jobs: the work goes to others once the session is over."""
+"""Workers are killed and frozen while they run jobs. Other workers get the jobs once the session has expired."""
 
 from pathlib import Path
 
@@ -16,14 +16,14 @@ COUNT = 20
 
 @pytest.fixture
 def hold(tmp_path: Path) -> Path:
-    """A file: runs that it holds last until a test removes it, so that none has ended before the harm is done."""
+    """A file that blocks handlers until the test removes it, so that no run ends before the fault."""
     file = tmp_path / "hold"
     file.touch()
     return file
 
 
 def start_long_runs(cluster: Cluster, **how: int | str) -> Ledger:
-    """COUNT executions that all have begun on the only worker."""
+    """Creates COUNT jobs, and waits until the only worker has started all of them."""
     ledger = Ledger(cluster)
     due_ms = now_ms() + 300
     ledger.batch({f"long-{index}": due_ms for index in range(COUNT)}, **how)
@@ -61,7 +61,7 @@ def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_d
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
     assert now_ms() - frozen_at_ms >= SESSION_TTL_MS - 1_000, "leases ended before the session did"
     frozen.thaw()
-    # It opens a new session and is of use again.
+    # The thawed worker opens a new session, and can run jobs again.
     ledger.batch({f"later-{index}": now_ms() + 300 for index in range(COUNT)})
     finish(ledger)
 

@@ -1,6 +1,6 @@
-"""Stands in for a container engine: runs containers' commands as the image's user, on a read-only root.
+"""Imitates a container engine: runs a container's command as the image's user, on a read-only root. Needs root.
 
-Each start gets a network namespace with a new address. Names come from a hosts file, and no name server answers.
+Each start gets a network namespace with a new address. Host names resolve only through a hosts file.
 """
 
 import itertools
@@ -16,7 +16,7 @@ from tests.cluster.processes import Process
 from tests.containers.tools import ROOT, instructions, output_of
 
 USER = instructions("USER")[0].partition(":")[0]
-# Runs in a mount namespace of its own. Empty directories first hide the machine's own at the mount points.
+# This script runs in a new mount namespace. It mounts empty file systems over the host's /etc, /var/lib and /opt first.
 _ENTER = """
 stage=$1; shift
 mount --bind "$stage" "$stage"
@@ -36,7 +36,7 @@ exec "$@"
 
 @dataclass(frozen=True)
 class Container:
-    """`mounts` holds a directory, its mount point, and "ro" or "rw"."""
+    """What a container runs. Each of `mounts` is a host directory, its mount point, and "ro" or "rw"."""
 
     name: str
     command: Sequence[str]
@@ -45,7 +45,7 @@ class Container:
 
 
 def build_image(directory: Path) -> None:
-    """Follows the Dockerfile's first stage, with the directory `image` for /opt/raftsched."""
+    """Runs the Dockerfile's first stage on the host, and installs into `directory`/image instead of /opt/raftsched."""
     source = directory / "source"
     source.mkdir()
     for *names, target in (line.split() for line in instructions("COPY") if "--from" not in line):
@@ -56,7 +56,7 @@ def build_image(directory: Path) -> None:
 
 
 class Stage:
-    """`directory` holds the image."""
+    """Starts and stops containers from the image that `build_image` has put into `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -90,7 +90,7 @@ class Stage:
         return process
 
     def inside(self, container: Container, *command: str) -> list[str]:
-        """The words that run the container's command, or another one beside it."""
+        """Returns the arguments that run `command`, or by default the container's command, inside the container."""
         image = dict(pair.split("=") for pair in instructions("ENV")[0].replace("$PATH", "/usr/bin:/bin").split())
         return [
             *self._network.enter(self._places[container.name][0]),
@@ -109,7 +109,7 @@ class Stage:
         (self.directory / "hosts").write_text("".join(f"{address} {host}\n" for host, address in self._names.items()))
 
     def stop(self, container: Container, *, grace_s: float = 0) -> None:
-        """The old address stays silent afterwards."""
+        """Stops the container, with SIGTERM first if `grace_s` is set. Packets to its old address are then dropped."""
         process = self.running.pop(container.name)
         if grace_s:
             assert process.terminate(grace_s) == 0

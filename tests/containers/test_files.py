@@ -1,4 +1,4 @@
-"""The container files pass their tools, and protect the cluster."""
+"""The Dockerfile, the Compose file and the Helm chart pass their linters, and set up a protected cluster."""
 
 from typing import Any
 

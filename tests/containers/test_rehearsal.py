@@ -1,4 +1,6 @@
-"""The rendered commands, variables and probes run as processes, through the events of a cluster's life."""
+"""The commands, variables and probes of the chart and the Compose file run as processes, through starts and
+upgrades.
+"""
 
 import base64
 import http.client
@@ -32,7 +34,7 @@ app = Worker()
 def double(number: int) -> int:
     return 2 * number
 """
-# Ends at its first error.
+# This program sends jobs for ever, and exits at its first error.
 SENDER = """
 import itertools, app
 for number in itertools.count():
@@ -62,7 +64,7 @@ def stage(image: Path) -> Iterator[Stage]:
 
 
 class Release:
-    """Plays the StatefulSet's controller and the kubelet."""
+    """A Helm release. The class does the work of the StatefulSet controller and the kubelet."""
 
     def __init__(self, stage: Stage, values: dict[str, Any], secrets: dict[str, dict[str, bytes]]) -> None:
         self.stage, self.objects, self._secrets = stage, rendered(values), secrets
@@ -80,7 +82,7 @@ class Release:
         mounts = [
             (self.stage.volume(f"{name}-{one['name']}", files.get(one["name"])), one["mountPath"], mode)
             for one in spec["volumeMounts"]
-            # The stage itself lies in /tmp.
+            # A mount on /tmp would hide the runtime's directory, which lies there.
             if one["mountPath"] != "/tmp" and (mode := "ro" if one.get("readOnly") else "rw")
         ]
         variables = {one["name"]: one.get("value", str(index)) for one in spec["env"]}
@@ -107,7 +109,7 @@ class Release:
             return False
 
     def start(self, *indexes: int) -> None:
-        """The names follow only once the nodes run."""
+        """Starts the nodes, and publishes each one's host name only after its startup probe has passed."""
         for index in indexes:
             self.stage.start(self.node(index))
         for index in indexes:

@@ -1,4 +1,4 @@
-"""Runs the real tools over the container files."""
+"""Runs helm, docker-compose and hadolint on the container files, and parses the Dockerfile."""
 
 import functools
 import json
@@ -24,14 +24,14 @@ def output_of(*command: object, **options: Any) -> str:
 
 @functools.cache
 def tools(name: str) -> Path:
-    """The directory with a set of .ci/container-tools."""
+    """Installs a tool set of .ci/container-tools if needed, and returns its directory of programs."""
     if name != "hadolint":
         require_program("micromamba", advice="get it from conda-forge")
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())
 
 
 def rendered(values: Mapping[str, Any]) -> dict[str, Any]:
-    """The chart's objects by their kind; the headless Service is "Nodes"."""
+    """Renders the chart, and returns its objects by kind. The headless Service has the key "Nodes"."""
     command = (tools("render") / "helm", "template", "jobs", CHART, "--namespace=shop", "--values=-")
     objects = yaml.safe_load_all(output_of(*command, input=json.dumps(values)))
     return {"Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]: one for one in objects if one}
@@ -44,6 +44,6 @@ def compose_services() -> dict[str, Any]:
 
 
 def instructions(word: str) -> list[str]:
-    """The arguments of each such instruction of the Dockerfile."""
+    """Returns the arguments of each Dockerfile instruction that begins with `word`, such as COPY."""
     lines = DOCKERFILE.read_text().replace("\\\n", " ").splitlines()
     return [line.removeprefix(word).strip() for line in lines if line.startswith(f"{word} ")]

@@ -1,4 +1,4 @@
-"""Records creates, cancels and linearizable reads on real nodes under faults, and has Porcupine judge the history.
+"""Records creates, cancels and linearizable reads on real nodes under faults, and checks the history with Porcupine.
 
 The exit code is 0 only if the history is linearizable, no node failed, and Porcupine rejects a copy with a stale read.
 """
@@ -64,7 +64,7 @@ def print_counts(recording: Recording) -> None:
 
 
 def judge_recording(judge: Judge, recording: Recording, directory: Path, seed: int) -> list[str]:
-    """Prints the verdicts that pass, and returns the failures."""
+    """Checks the history and a copy with one stale read. Prints the checks that pass, and returns the failures."""
     verdict = judge.check([*recording.calls, *recording.final_reads], directory / "history.jsonl")
     if verdict.rejected:
         first = ", ".join(verdict.rejected[:5])

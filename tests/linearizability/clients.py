@@ -1,6 +1,6 @@
 """The clients that create, cancel and read jobs, and record every call.
 
-Each client stays with one node and never retries. A cut-off node therefore keeps getting calls, and does not hold up
+Each client stays with one node and never retries. A partitioned node therefore keeps getting calls, and does not delay
 the clients of other nodes.
 """
 
@@ -24,14 +24,14 @@ READERS_PER_NODE = 2
 # The mean time between two calls of one client.
 WRITE_GAP_S = 0.08
 READ_GAP_S = 0.06
-# Nodes join concurrent creates only if more than a second is left.
+# A node batches concurrent creates only if their deadline is over a second away. These values cover both paths.
 WRITE_DEADLINES_S = (0.3, 0.6, 1.5)
 READ_DEADLINES_S = (0.2, 0.4, 1.0)
 # Clients choose among this many of the latest jobs.
 RECENT = 6
 # Each cancel of unknown outcome doubles Porcupine's search in its job.
 CANCELS_PER_JOB = 3
-# No job falls due, so only the clients change jobs.
+# No job becomes due during a run, so only the clients change jobs.
 DELAY_S = 365 * 86_400
 
 OUTCOMES: dict[int, Outcome] = {job_pb2.JOB_STATE_SCHEDULED: "scheduled", job_pb2.JOB_STATE_CANCELLED: "cancelled"}
@@ -69,7 +69,10 @@ class Clients:
             loop.result()
 
     def read_everything(self, node: int) -> list[Call]:
-        """Lists all jobs on a node, linearizably. The list counts as one read of each job that it has or lacks."""
+        """Lists all jobs on a node linearizably.
+
+        Returns one read for each job name used, whether or not the job exists.
+        """
         with closing(Api([self._cluster.addresses[node]])) as api:
             call_ns = self._stopwatch.now_ns()
             jobs = api.list_jobs()
@@ -110,7 +113,8 @@ class Clients:
 
     def _read(self, client: int, node: int, rng: random.Random) -> None:
         with self._lock:
-            # The latest writes of other nodes expose a stale node. Open writes expose an answer that is taken back.
+            # Reading other nodes' latest writes exposes a stale node. Reading writes in flight exposes a value that is
+            # returned and later rolled back.
             elsewhere = [call.job for call in self._confirmed if call.node != node][-2:]
             names = elsewhere if elsewhere and rng.random() < 0.7 else list(self._attempted)
         if names:
@@ -123,7 +127,7 @@ class Clients:
         call_ns = self._stopwatch.now_ns()
         try:
             job = send().job
-            # The answer to a create may be read from the store after another client's cancel.
+            # A create's response may be read from the store after another client's cancel, so its state is ignored.
             outcome, job_id = "scheduled" if kind == "create" else OUTCOMES[job.state], job.id
         except grpc.RpcError as error:
             outcome, job_id = self._outcome_of(error, kind), 0
@@ -134,7 +138,10 @@ class Clients:
                 self._confirmed.append(call)
 
     def _outcome_of(self, error: grpc.RpcError, kind: Kind) -> Outcome:
-        """Only JOB_NOT_FOUND tells a job's state. No retryable error promises that a write had no effect."""
+        """Maps an error to an outcome.
+
+        Only JOB_NOT_FOUND reveals the state; after other errors a write may still apply.
+        """
         code, reason, _ = error_of(error)
         if reason == "JOB_NOT_FOUND":
             return "absent"

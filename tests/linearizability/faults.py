@@ -57,7 +57,7 @@ def isolate_leader(injector: Injector, rng: random.Random) -> Steps:
 
 
 def split(injector: Injector, rng: random.Random) -> Steps:
-    """Parts a minority from the other nodes, or from all but one of them."""
+    """Partitions a minority from the other nodes, or from all but one of them."""
     minority = rng.sample(injector.nodes, len(injector.nodes) // 2)
     majority = injector.others(*minority)
     if rng.random() < 0.4:
@@ -67,7 +67,7 @@ def split(injector: Injector, rng: random.Random) -> Steps:
 
 
 def shut_one_way(injector: Injector, rng: random.Random) -> Steps:
-    """Makes a node deaf or mute."""
+    """Blocks either all messages to a node or all messages from it."""
     node = yield from _victim(injector, rng, injector.nodes)
     is_deaf = rng.random() < 0.5
     links = [(other, node) if is_deaf else (node, other) for other in injector.others(node)]
@@ -84,7 +84,9 @@ def empty_disk(injector: Injector, rng: random.Random) -> Steps:
 
 
 def deliver_late(injector: Injector, rng: random.Random) -> Steps:
-    """Has the leader elected again, and only then delivers its old messages to one node. Then cuts the leader off."""
+    """Tries to get the leader re-elected, then delivers its old term's messages to one node, then isolates
+    the leader.
+    """
     leader = injector.leader
     behind = rng.choice(injector.others(leader))
     late = (leader, behind)
@@ -101,7 +103,10 @@ def deliver_late(injector: Injector, rng: random.Random) -> Steps:
 
 
 def wake_deposed_leader(injector: Injector, rng: random.Random) -> Steps:
-    """Deposes a suspended leader. The leader wakes in a minority that an emptied node makes look like a majority."""
+    """Deposes a suspended leader, and resumes it in a minority together with a node that has lost its disk.
+
+    If the emptied node counted towards a quorum, the old leader would have a majority.
+    """
     old = injector.leader
     minority = [old, *rng.sample(injector.others(old), len(injector.nodes) // 2 - 1)]
     majority = injector.others(*minority)
@@ -132,7 +137,7 @@ MAIN_FAULTS: tuple[Fault, ...] = (
 
 
 def inject_faults(injector: Injector, stopwatch: Stopwatch, seed: int, seconds: float) -> None:
-    """Runs episodes for so long, and for at least one round. Raises AssertionError if a node fails by itself."""
+    """Runs episodes for `seconds`, and for at least one round. Raises AssertionError if a node fails unexpectedly."""
     rng = random.Random(f"{seed} faults")
     injector.wait_recovered()
     for round_number in itertools.count():
@@ -143,7 +148,7 @@ def inject_faults(injector: Injector, stopwatch: Stopwatch, seed: int, seconds: 
             further = rng.choices(FURTHER_FAULTS, k=rng.randint(0, 2))
             starts = [(0.0, main), *((rng.uniform(0.1, 3), fault) for fault in further)]
             injector.note("episode: " + ", ".join(fault.__name__ for _, fault in starts))
-            # Each fault has its own generator, so that the timing of a run does not change later episodes.
+            # Each fault gets a separate random generator, so that the timing of a run does not change later episodes.
             _overlap(
                 injector, stopwatch, [(at_s, fault(injector, random.Random(rng.random()))) for at_s, fault in starts]
             )

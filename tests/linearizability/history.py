@@ -1,4 +1,4 @@
-"""A history: the calls that clients made, with their times and answers."""
+"""A history: the calls that clients made, with their times and responses."""
 
 import json
 import random
@@ -15,7 +15,7 @@ FRESH_NS = 1_000_000_000
 
 
 class Call(NamedTuple):
-    """One call to one node. `outcome` and `id` describe the job after the call; `id` is 0 if the answer has none."""
+    """One call to one node. `outcome` and `id` describe the job after the call; `id` is 0 if the response has none."""
 
     client: int
     node: int
@@ -28,7 +28,7 @@ class Call(NamedTuple):
 
 
 class Stopwatch:
-    """The one clock of a run: this process's monotonic clock, from zero."""
+    """The clock for all timestamps of a run: this process's monotonic clock, starting at zero."""
 
     def __init__(self) -> None:
         self._zero_ns = time.monotonic_ns()
@@ -46,7 +46,7 @@ def write_history(calls: Iterable[Call], path: Path) -> None:
 
 
 def fresh_reads(calls: Sequence[Call]) -> list[tuple[int, Call]]:
-    """The position of each answered fresh read, with the write that the read must show."""
+    """Returns the position of each successful fresh read (see FRESH_NS), with the write that the read must reflect."""
     writes: dict[str, list[Call]] = {}
     for call in calls:
         if call.kind != "read" and call.outcome != "unknown":
@@ -61,7 +61,7 @@ def fresh_reads(calls: Sequence[Call]) -> list[tuple[int, Call]]:
 
 
 def with_stale_read(calls: Sequence[Call], rng: random.Random) -> tuple[list[Call], Call]:
-    """A copy in which one fresh read shows its job as it was before the write, and that read."""
+    """Returns a copy of the history in which one fresh read shows the state before its write, and that stale read."""
     position, write = rng.choice(fresh_reads(calls))
     read = calls[position]
     stale = read._replace(outcome="absent", id=0) if write.kind == "create" else read._replace(outcome="scheduled")

@@ -1,4 +1,7 @@
-"""Applies single faults to a cluster, lets them overlap, and keeps a record. Each fault lasts for a `with` block."""
+"""Injects faults into a cluster, and counts and logs them.
+
+Each fault lasts for a `with` block, and may overlap others.
+"""
 
 import itertools
 from collections import Counter
@@ -9,7 +12,7 @@ from tests.cluster.harness import Cluster
 from tests.linearizability.history import Stopwatch
 from tests.linearizability.suspension import MonotonicClock
 
-# From one node to another.
+# A link is one direction between two nodes: (sender, receiver).
 Link = tuple[int, int]
 
 KINDS = (
@@ -31,7 +34,7 @@ def between(some: Iterable[int], others: Iterable[int]) -> set[Link]:
 
 
 class Injector:
-    """A node has at most one fault of its process at a time. A link stays shut until its last fault ends."""
+    """Injects faults. A node has at most one process fault at a time. A link is blocked until its last fault ends."""
 
     def __init__(self, cluster: Cluster, clocks: Mapping[int, MonotonicClock], stopwatch: Stopwatch) -> None:
         self.cluster = cluster
@@ -56,7 +59,7 @@ class Injector:
         return [node for node in self.nodes if node not in nodes]
 
     def watch(self) -> None:
-        """Finds the leader. Raises AssertionError if a node has ended by itself or has diverged."""
+        """Updates `leader`. Raises AssertionError if a node has exited unexpectedly or has diverged."""
         for node in self.running():
             self.cluster.nodes[node].require_alive()
         claims = [(status.term, node) for node, status in self.cluster.statuses().items() if status.leader == node]
@@ -103,7 +106,10 @@ class Injector:
 
     @contextmanager
     def partitioned(self, links: Collection[Link], *, loses: bool) -> Iterator[None]:
-        """Shuts the links. A stall delivers their messages late; a cut `loses` them, and breaks the connections."""
+        """Blocks the links. A stall delivers their messages late.
+
+        A cut (`loses`) breaks the connections and drops them.
+        """
         kind = "cut" if loses else "stall"
         words = f"{kind} of " + " ".join(f"{one}>{other}" for one, other in sorted(links))
         self.counts[kind] += 1
@@ -125,7 +131,7 @@ class Injector:
     @contextmanager
     def _process_fault(self, kind: str, node: int) -> Iterator[None]:
         assert node not in self._down
-        # A kill would hide that the node had ended by itself.
+        # A kill would hide that the node had already exited.
         self.cluster.nodes[node].require_alive()
         self._down.add(node)
         self.counts[kind] += 1

@@ -1,4 +1,4 @@
-"""Builds and runs the Go program in judge/, which hands a history to Porcupine."""
+"""Builds and runs the Go program in checker/, which checks a history with Porcupine, a linearizability checker."""
 
 import json
 import subprocess
@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.linearizability.history import Call, write_history
 from tests.waiting import PATIENCE
 
-SOURCE = Path(__file__).with_name("judge")
+SOURCE = Path(__file__).with_name("checker")
 PART_LIMIT_S = 10 * PATIENCE
 HISTORY_LIMIT_S = 300 * PATIENCE
 
@@ -31,14 +31,14 @@ class Verdict:
 
 
 class Judge:
-    """Compiles the program into `directory`. The first build downloads Porcupine."""
+    """The Go program, compiled into `directory`. The first build downloads Porcupine."""
 
     def __init__(self, go: str, directory: Path) -> None:
-        self._program = directory.resolve() / "judge"
+        self._program = directory.resolve() / "checker"
         subprocess.run([go, "build", "-buildvcs=false", "-o", self._program, "."], cwd=SOURCE, check=True)
 
     def check(self, calls: Sequence[Call], path: Path, part_limit_s: float = PART_LIMIT_S) -> Verdict:
-        """Writes the history to `path`, and judges that file."""
+        """Writes the history to `path`, checks that file, and returns the verdict."""
         write_history(calls, path)
         picture = path.with_suffix(".html")
         command = [self._program, f"-limit={part_limit_s}s", path, picture]

@@ -14,9 +14,9 @@ from tests.linearizability.history import Call, Stopwatch, fresh_reads
 from tests.linearizability.injector import KINDS, Injector
 from tests.linearizability.suspension import MonotonicClock
 
-# Some returning nodes then catch up from the log, and others from a snapshot.
+# With a log this short, some returning nodes catch up from the log, and others from a snapshot.
 LOG_KEEP_ENTRIES = 200
-# An ordinary run confirms several times as many.
+# The least number of confirmed calls a minute for a valid run. A normal run has several times as many.
 LEAST_PER_MINUTE = {"create": 60, "cancel": 30, "read": 200, "fresh read": 100}
 
 
@@ -27,7 +27,7 @@ class Recording:
     calls: list[Call]
     final_reads: list[Call]
     faults: Counter[str]
-    # Failures that need no judge, such as a node that ended by itself.
+    # Failures that are evident without Porcupine, such as a node that exited unexpectedly.
     failures: list[str]
 
     def confirmed(self) -> Counter[str]:
@@ -36,7 +36,7 @@ class Recording:
         return counts
 
     def gaps(self) -> list[str]:
-        """The reasons why the acceptance of this history would prove too little."""
+        """Returns the gaps in the run's coverage: kinds of calls that were too rare, and faults that never happened."""
         confirmed = self.confirmed()
         least = {kind: max(1, round(rate * self.seconds / 60)) for kind, rate in LEAST_PER_MINUTE.items()}
         return [
@@ -50,7 +50,7 @@ class Recording:
 
 
 def record(directory: Path, *, nodes: int, seed: int, seconds: float) -> Recording:
-    """Leaves the nodes' data and logs in `directory`, and the times of all faults in its faults.log."""
+    """Records a history under faults. The nodes' data and logs, and faults.log, remain in `directory`."""
     clocks = {node: MonotonicClock(directory / "clocks" / str(node)) for node in range(1, nodes + 1)}
     machines = {node: Machine(environment=clock.environment) for node, clock in clocks.items()}
     cluster = Cluster(

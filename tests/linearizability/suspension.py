@@ -17,7 +17,10 @@ STARTUP = Path(__file__).with_name("startup")
 
 
 class MonotonicClock:
-    """Belongs to the Python process that has its `environment`. Clocks that C code reads go on."""
+    """The monotonic clock of the Python process that is started with `environment`.
+
+    C code still sees the real clock.
+    """
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()
@@ -39,7 +42,7 @@ class MonotonicClock:
             return os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOHANG) is not None
 
         process.freeze()
-        # The clock would go back if the count began while a thread still runs.
+        # If the measurement began while a thread still ran, too much would be subtracted, and the clock would go back.
         until(has_stopped, f"{process.name} has stopped", every_s=0.002)
         began_ns = time.monotonic_ns()
         yield

@@ -1,4 +1,4 @@
-"""The judge accepts and rejects small histories as it should, and a run that proves too little fails."""
+"""The checker accepts and rejects the right small histories, and a run with too little coverage fails."""
 
 import dataclasses
 import random
@@ -50,7 +50,7 @@ REJECTED = {
 
 
 def history(text: str) -> list[Call]:
-    """Each call reads "KIND JOB CALLED RETURNED OUTCOME [ID]". Writes go to node 1, and reads to node 2."""
+    """Parses calls of the form "KIND JOB CALLED RETURNED OUTCOME [ID]". Writes go to node 1, and reads to node 2."""
     calls = []
     for client, words in enumerate(text.split(";")):
         kind, job, called, returned, outcome, *job_id = words.split()

@@ -1,1 +1,1 @@
-"""Tests of the promises to earlier releases, and the fixtures that each release left."""
+"""Tests of compatibility with earlier releases, and the fixtures that were recorded from each release."""

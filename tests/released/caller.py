@@ -17,7 +17,7 @@ SOON_AGAIN = RetryPolicy(initial_backoff=timedelta(milliseconds=200))
 
 
 def order(key: str, failures: int = 0) -> dict[str, object]:
-    """A payload for the handler in tests/cluster/handlers.py."""
+    """Returns a payload for the handler in tests/cluster/handlers.py."""
     return {"key": key, "sleep_ms": 0, "failures": failures}
 
 
@@ -28,7 +28,7 @@ def call_everything(client: SyncClient, key: str) -> None:
     second = Node("second", JobSpec("record", payload=order(f"{key} second")), depends_on=["first"])
     client.create_workflow([first, second])
     print(*(f"job: {key} {part}" for part in ("retried", "first", "second")), sep="\n", flush=True)
-    # The client takes the nodes in turn, so each repeat goes to another node.
+    # The client picks nodes round-robin, so each repeat goes to another node.
     (job_id,) = {client.create("never", run_at=FAR, labels={"key": "x"}, request_id=key).id for _ in range(2)}
     for _ in range(2):
         client.pause(job_id, "a note", request_id=key)

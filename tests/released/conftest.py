@@ -13,7 +13,7 @@ from tests.released.releases import PREVIOUS, Released
 
 @pytest.fixture
 def release() -> Released:
-    """The earlier release of a test. A parameter of this name chooses another."""
+    """The earlier release that a test uses: the previous one, unless the test is parametrized with `release`."""
     return PREVIOUS
 
 
@@ -25,6 +25,6 @@ def old(release: Released) -> str:
 
 @pytest.fixture
 def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedCluster]:
-    """Three nodes that have not started. An indirect parameter holds further settings."""
+    """Three nodes that have not started. An indirect parameter gives further arguments for `Cluster`."""
     with closing(MixedCluster(tmp_path / "cluster", **getattr(request, "param", {}))) as made:
         yield made

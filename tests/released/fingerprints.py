@@ -1,4 +1,7 @@
-"""Prints the fingerprint that the installed release gives to each request on its input: a type and hex bytes a line."""
+"""Prints the installed release's fingerprint of each request on stdin. Each line has a message type and hex bytes.
+
+A fingerprint is the hash by which a node recognises a repeated request. Earlier releases run this file too.
+"""
 
 import sys
 

@@ -1,8 +1,8 @@
-"""Golden logs: entries as a release applied them, with the digests that it came to.
+"""Replays golden logs: Raft entries that a release applied, stored with the state digests that the release computed.
 
-This file also runs in the environments of earlier releases, so it uses only what all of them have:
-`python -m tests.released.golden` reads logs from its input and writes them with that release's digests.
-Arguments such as `raftsched.state.scheduler.lanes.FULL=4` set constants first, as the simulator does.
+This file also runs in the environments of earlier releases, so it uses only what all of them have. `python -m
+tests.released.golden` reads logs from stdin, and writes them with the installed release's digests. Arguments such as
+`raftsched.state.scheduler.lanes.FULL=4` set constants first, as the simulator does.
 """
 
 import base64
@@ -19,26 +19,26 @@ from raftsched.state.machine import Machine
 from raftsched.store.content import content_hash
 from raftsched.store.environment import TABLE_NAMES, Store
 
-# A digest covers every write before it, so the interval only says how exactly a difference is located.
+# A digest covers every write before it, so this interval only sets how precisely a difference is located.
 DIGEST_EVERY = 10
 _MEMORY = Path("/dev/shm")
 
 
 @dataclass(frozen=True)
 class Log:
-    """Entries from index 1 on, and what applying them came to."""
+    """Raft entries from index 1 on, and the results of applying them."""
 
     name: str
     entries: list[bytes]
-    # The level of the empty state.
+    # The cluster level of the empty state, before the first entry.
     level: int = 1
-    # The term of each entry; empty: all have term 1.
+    # The term of each entry. An empty list means that all entries have term 1.
     terms: list[int] = field(default_factory=list)
-    # Index and digest.
+    # Pairs of an index and the state digest after that entry.
     digests: list[tuple[int, str]] = field(default_factory=list)
     # The hash of all rows at the end, as `cluster verify` compares it.
     content: str = ""
-    # The tables that held rows at one of the digests.
+    # The tables that had rows at any of the digests' indexes.
     tables: list[str] = field(default_factory=list)
 
     def line(self) -> str:
@@ -51,7 +51,7 @@ class Log:
 
 
 def replayed(log: Log) -> Log:
-    """The log with what the installed release makes of it, starting from an empty state."""
+    """Applies the log to an empty state with the installed release, and returns the log with the new results."""
     digests, tables = [], set()
     with _empty_machine(log.level) as machine:
         for index, entry in enumerate(log.entries, 1):
@@ -65,7 +65,7 @@ def replayed(log: Log) -> Log:
 
 
 def difference(golden: Log) -> str:
-    """Says where the installed release first departs from a golden log; empty if it never does."""
+    """Describes the first difference between the installed release and a golden log. Returns "" if there is none."""
     now = replayed(golden)
     for (index, digest), (_, expected) in zip(now.digests, golden.digests, strict=True):
         if digest != expected:

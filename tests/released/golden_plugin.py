@@ -1,6 +1,6 @@
-"""A pytest plugin that writes the entries of a release's own tests to the file $GOLDEN_LOGS, as golden logs.
+"""A pytest plugin that captures the Raft entries of a release's tests, and writes them to $GOLDEN_LOGS as golden logs.
 
-The tests only supply the entries. Their digests come from a replay after the last test, when no patch is in effect.
+The tests only supply the entries. The digests come from a replay after the last test, when no patch is in effect.
 """
 
 import lzma
@@ -25,7 +25,7 @@ _logs: list[Log] = []
 
 @dataclass(eq=False)
 class _History:
-    """The entries that led from an empty state to another state."""
+    """A linked list of the entries that led from an empty state to some state. `before` is the list without `entry`."""
 
     first_level: int
     before: "_History | None" = None
@@ -44,12 +44,12 @@ class _History:
 
 @pytest.fixture(autouse=True)
 def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A test may run replicas, machines of several levels, or many examples. Their digests tell the histories apart."""
+    """Captures a test's longest histories. Digests distinguish the histories of several state machines in one test."""
     test = request.node.nodeid.partition("[")[0]
     _cases[test] += 1
     if _cases[test] > MOST_CASES_OF_A_TEST:
         pytest.skip("enough cases of this test")
-    # By the level and digest that they lead to.
+    # The key is the level and the digest that a history leads to.
     histories: dict[tuple[int, bytes], _History] = {}
     apply_entry = Machine.apply_entry
 

@@ -1,4 +1,4 @@
-"""The work under way during an upgrade: jobs that recur every second, and a worker and a caller of each release."""
+"""The workload during an upgrade: jobs that recur every second, and a worker and a calling program of each release."""
 
 from collections import Counter
 
@@ -9,12 +9,12 @@ from tests.cluster.processes import Process, now_ms
 from tests.released.mixed import NEW, MixedCluster
 from tests.waiting import PATIENCE, until
 
-# From due to started: an election, a lease that was lost with its node, and cores that other tests share.
+# The longest delay from due time to start. It covers an election, a lease lost with its node, and a busy machine.
 ALLOWANCE_MS = int(60_000 * PATIENCE)
 
 
 class Load:
-    """Begins when it is made."""
+    """The running workload. The constructor starts it, with `per_second` jobs that each recur every second."""
 
     def __init__(self, cluster: MixedCluster, old: str, *, per_second: int) -> None:
         self._cluster = cluster
@@ -39,7 +39,7 @@ class Load:
         return jobs
 
     def wait_progress(self) -> None:
-        """Waits until both workers have run something more, and both callers have made more calls."""
+        """Waits until both workers have logged further runs, and both callers have made further calls."""
         files = [*self._cluster.runs_directory.iterdir(), *(caller.log_path for caller in self._callers)]
         sizes = {file: file.stat().st_size for file in files}
 
@@ -51,7 +51,7 @@ class Load:
         until(have_grown, "workers and callers of both releases go on", 60)
 
     def finish(self) -> None:
-        """Requires that no call has failed, and that no run up to now was lost, early or doubled."""
+        """Stops the callers. Asserts that no call failed, and that no run so far was lost, early or duplicated."""
         self.wait_progress()
         for caller in self._callers:
             assert caller.terminate(60) == 0, caller.tail()

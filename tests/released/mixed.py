@@ -8,23 +8,23 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.waiting import until
 
-# The interpreter with today's code.
+# The interpreter with the code of this checkout.
 NEW = sys.executable
 
 
 class MixedCluster(Cluster):
-    """Releases are named by their interpreters."""
+    """A cluster whose methods select a release by the path of its interpreter, such as `NEW` or `PREVIOUS.python`."""
 
     def __init__(self, directory: Path, **settings: Any) -> None:
         super().__init__(directory, session_ttl_ms=10_000, **settings)
 
     def install(self, number: int, python: str, *options: str) -> None:
-        """The node runs this release from its next start on."""
+        """Makes the node run this release, with these options, from its next start on."""
         config = self.directory / f"node-{number}.toml"
         self.nodes[number].command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}", *options]
 
     def configure(self, number: int, table: str) -> None:
-        """Adds a TOML table to the node's file."""
+        """Appends a TOML table to the node's configuration file."""
         with (self.directory / f"node-{number}.toml").open("a") as settings:
             settings.write(table)
 

@@ -15,7 +15,8 @@ from tests.released.releases import HERE, ROOT, install, output_of, pip_of
 from tests.waiting import until
 from tests.webhook_receiver import receiving
 
-# The release's tests whose entries become golden logs. Only services make some commands, and the audit's fields.
+# The release's tests whose entries become golden logs. The API tests are needed, because only the services build some
+# commands and fill in the audit fields.
 GOLDEN_TESTS = (
     "tests/unit/state",
     "tests/unit/api/alerts/test_alert_service.py",
@@ -32,7 +33,7 @@ GOLDEN_TESTS = (
 
 
 def record(commit: str, into: Path, scratch: Path) -> Path:
-    """Returns the new directory, named after the commit's version. An existing directory is never changed."""
+    """Records the fixtures into a new directory, named after the commit's version, and returns it. Never overwrites."""
     source, made = scratch / "source", scratch / "made"
     output_of("git", "clone", ROOT, source)
     output_of("git", "checkout", output_of("git", "rev-parse", commit).strip(), cwd=source)
@@ -61,7 +62,7 @@ def _record_data(python: str, made: Path, scratch: Path) -> None:
         cluster.start_all(python)
         until(lambda: all(one.level == one.highest_level for one in cluster.statuses().values()), "the level has risen")
         arguments = (f"{receiver.origin}/hooks", receiver.secret, *cluster.addresses.values())
-        # From standard input, so that the stored tracebacks name no directory.
+        # Python reads the script from stdin, so that the stored tracebacks contain no path of this machine.
         facts = output_of(python, "-", *arguments, given=(HERE / "stored.py").read_text())
         cluster.operate("backup", scratch / "cluster.backup")
     _pack(made / "facts.json.xz", facts.encode())
@@ -93,9 +94,9 @@ if __name__ == "__main__":
         "--into", type=Path, default=HERE, help="the parent of the new directory (default: tests/released)"
     )
     given = parser.parse_args()
-    # Clients would otherwise state this user and host, and the audit trail would keep them.
+    # Clients would otherwise send this user's and host's names, and the recorded audit trail would contain them.
     os.environ["RAFTSCHED_CALLER"] = "recorder"
-    # The release's interpreter must not import today's code.
+    # The release's interpreter must not import the code of this checkout.
     os.environ.pop("PYTHONPATH", None)
     with tempfile.TemporaryDirectory() as temporary:
         print(record(given.commit, given.into, Path(temporary)))

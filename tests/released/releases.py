@@ -1,4 +1,6 @@
-"""The releases that left fixtures here, each installed on demand into an environment of its own."""
+"""Finds the earlier releases that have fixtures here, and installs each on demand into a separate virtual
+environment.
+"""
 
 import fcntl
 import hashlib
@@ -42,7 +44,7 @@ class Released:
         return lzma.decompress((self.directory / f"{name}.xz").read_bytes())
 
     def extract(self, name: str, into: Path) -> Path:
-        """Unpacks an archive and returns the directory that it holds."""
+        """Unpacks an archive, and returns the directory that it contains."""
         with tarfile.open(self.directory / f"{name}.tar.xz") as archive:
             # Python has filters from 3.11.4 on, and warns without one from 3.12 on.
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
@@ -64,7 +66,7 @@ class Released:
         home = Path(sys.prefix) / "releases" / f"{self}-{content}"
         home.mkdir(parents=True, exist_ok=True)
         with (home / "lock").open("w") as lock:
-            # Test processes that run side by side install it once.
+            # The lock ensures that only one of several parallel test processes installs the release.
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not (home / "installed").exists():
                 install(home / "venv", wheel, "--constraint", constraints)
@@ -77,7 +79,7 @@ class Released:
 
 
 def install(venv: Path, *wanted: object) -> None:
-    """Makes an environment without a pip of its own. Modules are compiled when they are first used."""
+    """Creates a virtual environment without pip, and installs `wanted` into it. Modules are compiled on first use."""
     output_of(sys.executable, "-m", "venv", "--clear", "--without-pip", venv)
     output_of(*pip_of(venv), "install", "--use-pep517", "--no-compile", *wanted)
 
@@ -98,6 +100,6 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, version.split(".")))
 
 
-# The oldest first.
+# The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
 FIRST, PREVIOUS = RELEASES[0], RELEASES[-1]

@@ -1,4 +1,4 @@
-"""Clients, workers and commands of one release with nodes of another, and requests that outlast an upgrade."""
+"""Clients, workers and commands of one release work with nodes of another. Request ids survive an upgrade."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
 
-# Node 1 runs release 0.1.0, and so keeps today's node 2 at level 1.
+# Node 1 runs release 0.1.0, which keeps the cluster at level 1. Node 2 runs the code of this checkout.
 NODES = {"old": [1], "new at the old level": [2], "both": [1, 2]}
 NEW_CRON_FORMS = [
     "cron(0 8 ? * 2-6 *)",
@@ -69,7 +69,10 @@ async def client(mixed: MixedCluster, request: pytest.FixtureRequest) -> AsyncIt
 
 
 async def create_in_every_form(client: Client) -> list[list[int]]:
-    """The single creates start together, so the client gathers them."""
+    """Creates each of FORMS singly, in a batch and in a workflow.
+
+    The client coalesces the concurrent single creates.
+    """
 
     async def create(spec: JobSpec, key: str) -> list[int]:
         return [
@@ -126,7 +129,7 @@ async def test_a_new_worker_runs_jobs_whose_results_are_awaited(client: Client) 
 
     @worker.handler("echo")
     async def echo(_context: Context, payload: bytes) -> bytes:
-        # Long enough for a full worker to withdraw its credit.
+        # This is long enough for a worker without free slots to withdraw its credit.
         await asyncio.sleep(0.06)
         return payload
 

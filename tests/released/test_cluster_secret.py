@@ -1,4 +1,6 @@
-"""Nodes of the previous release know no secret, and stay in the cluster as long as the file has the line `none`."""
+"""A node of a release without the cluster secret stays a member while the other nodes' secret file has the
+line `none`.
+"""
 
 from pathlib import Path
 

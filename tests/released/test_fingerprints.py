@@ -61,7 +61,7 @@ def fill(message: Message, rng: random.Random, release: Released) -> None:
 
 
 def requests(release: Released) -> list[Message]:
-    """Random requests of each method that takes a request_id."""
+    """Returns random requests for each method that takes a request_id."""
     rng, made = random.Random(1), []
     for key, method in release.document("surface")["api"].items():
         if key.startswith("method "):

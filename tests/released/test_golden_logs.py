@@ -1,4 +1,4 @@
-"""Today's code comes to the digests of every release, on the entries that the release applied."""
+"""The current code computes the same digests as every earlier release, from the entries that the release applied."""
 
 from contextlib import suppress
 

@@ -10,7 +10,7 @@ from tests.released.releases import PREVIOUS, ROOT
 
 
 def logger_names(sources: Iterable[tuple[str, str]]) -> set[str]:
-    """The names in these modules, each given as its path and text."""
+    """Returns the logger names in these modules, each given as its path and its text."""
     return {
         name or path.removesuffix(".py").replace("/", ".")
         for path, text in sources

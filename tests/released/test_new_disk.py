@@ -1,4 +1,4 @@
-"""A node of today with a new disk recovers among nodes of the previous release, which know nothing of recovery."""
+"""A current node with an empty disk recovers among nodes of an earlier release, which lack the recovery protocol."""
 
 import pytest
 

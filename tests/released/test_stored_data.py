@@ -1,4 +1,4 @@
-"""Data directories and backups of every release open whole, and go on working at today's level."""
+"""The data directories and backups of every release open without loss, and keep working at the highest level."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ def _keep_history(cluster: MixedCluster) -> None:
         cluster.configure(number, '[retention]\nmax_age = "3650d"\naudit_age = "0s"\n')
 
 
-# The routes of breakable links lead to today's ports, whatever addresses the recorded membership has.
+# Breakable links route peer traffic to this test's ports, whatever addresses the recorded membership has.
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
 def test_data_directories_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
     directories = release.extract("data", tmp_path)
@@ -42,7 +42,7 @@ def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tm
         command("restore", backup, "--data", cluster.data_dir(number), "--id", number, "--cluster-id=restored")
     cluster.start_all(NEW, "--cluster-id=restored")
     facts = release.document("facts")
-    # A restore ends all positions in the change feed.
+    # A restore invalidates all positions in the change feed, so the events are not compared.
     facts["found"].pop("events", None)
     require_whole(facts, cluster)
 
@@ -75,7 +75,7 @@ async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
 
 
 async def _ask_as_on_call(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:
-    """Searches and explanations cover the rows that were written before their indexes existed."""
+    """Checks that searches and explanations cover the rows that were written before their indexes existed."""
     assert [one.job_id async for one in client.find_executions(error_class="PermanentError")] == [jobs["dead letter"]]
     assert {one.id async for one in client.workflows()} == set(workflows.values())
     assert "the mail server is down" in (await client.explain(jobs["paused"])).summary

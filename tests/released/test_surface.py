@@ -14,8 +14,8 @@ from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface
 
 BUF = "@bufbuild/buf@1.76.0"
-# The internal protos promise their bytes, not their names. These patterns give the released files today's names, so
-# that buf still reports every other change.
+# The internal protos must keep their wire format, but not their names. These patterns apply the current names to the
+# released files, so that buf still reports every other change.
 INTERNAL_RENAMES = {
     r"\bWalk\b": "WorkflowOperation",
     r"\bWalkAction\b": "WorkflowAction",

@@ -1,4 +1,6 @@
-"""Nodes of an earlier release and of today's code in one cluster: the way forward, the way back, and its end."""
+"""Clusters that mix an earlier release and the current code: upgrade, rollback, and the end of rollback at
+a new level.
+"""
 
 import json
 import shutil
@@ -88,7 +90,7 @@ def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedC
 @pytest.mark.parametrize("cluster", [{"log_keep_entries": 16}], indirect=True)
 @pytest.mark.parametrize("joining", ["new", "old"])
 def test_an_empty_node_is_filled_by_nodes_of_the_other_release(cluster: MixedCluster, old: str, joining: str) -> None:
-    # A hold from the start would keep the cluster at level 1.
+    # Pinning the level from the start would keep the cluster at level 1.
     for number in cluster.nodes if joining == "new" else [1]:
         cluster.install(number, old)
     cluster.start()
@@ -199,7 +201,7 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
 
 
 def refusal_to_start(cluster: MixedCluster, number: int) -> str:
-    """The message of a node that must end at once and leave its files as they are."""
+    """Starts a node that must exit at once without changing its files, and returns its stderr."""
     before = contents(cluster.data_dir(number))
     ended = subprocess.run(
         cluster.nodes[number].command, capture_output=True, text=True, timeout=DEADLINE_S, check=False
@@ -226,5 +228,5 @@ def _cluster_status(cluster: MixedCluster) -> dict:
 
 
 def contents(directory: Path) -> dict[Path, bytes]:
-    """Every file but LMDB's tables of readers, which hold no data."""
+    """Returns the content of every file, except for LMDB's lock files, which have no data."""
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "lock.mdb"}

@@ -1,4 +1,4 @@
-"""Keeps the files of unit tests in memory, where a flush costs nothing. Tests of faults stay on a real disk."""
+"""Keeps the files of unit tests in /dev/shm, where a flush costs nothing. The cluster tests stay on a real disk."""
 
 import copy
 import os
@@ -16,7 +16,9 @@ LEAST_FREE_BYTES = 4 << 30
 
 
 def _is_usable(directory: Path) -> bool:
-    """Some tests run scripts that they have written."""
+    """Whether the directory is writable, has enough space, and allows execution, which tests that write
+    scripts need.
+    """
     return (
         os.access(directory, os.W_OK)
         and not os.statvfs(directory).f_flag & os.ST_NOEXEC
@@ -26,7 +28,7 @@ def _is_usable(directory: Path) -> bool:
 
 @pytest.fixture(scope="session")
 def tmp_path_factory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[pytest.TempPathFactory]:
-    """pytest's own factory, with another base."""
+    """pytest's factory, with its base directory in /dev/shm if that is usable."""
     on_disk = tmp_path_factory.getbasetemp()
     with _directory_in(MEMORY if _is_usable(MEMORY) else on_disk) as base:
         factory = copy.copy(tmp_path_factory)

@@ -1,4 +1,4 @@
-"""Puts a new store at a level without a log entry, so that tests count entries from 1 at every level."""
+"""Sets a new store's cluster level without a log entry, so that tests count entries from 1 at every level."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -8,7 +8,7 @@ from raftsched.store.environment import Store
 
 
 def raise_level(store: Store, level: int = levels.HIGHEST) -> None:
-    """Call before a machine is made on the store."""
+    """Raises the store to `level`. Call it before a Machine is created on the store."""
     context = ApplyContext(store, node_id=0)
     for following in range(context.level + 1, level + 1):
         apply_set_level(context, command_pb2.SetLevel(level=following, release=levels.RELEASE_OF_LEVEL[following]))

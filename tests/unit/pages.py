@@ -11,7 +11,7 @@ _FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
 def is_ours(path: Path) -> bool:
-    """False for the files that tools install or build in the clone."""
+    """Whether the path belongs to the project, and is not a file that a tool installed or built in the clone."""
     inside = path.relative_to(ROOT)
     return _NOT_OURS.isdisjoint(inside.parts) and not any(map(inside.is_relative_to, _BUILT))
 

@@ -1,4 +1,4 @@
-"""The comparison with peers says what was measured, and what could not be."""
+"""The benchmark that compares other schedulers reports its results, and names the systems that it could not measure."""
 
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The model of several clusters, and the page that quotes it."""
+"""docs/growing.md shows the output of the benchmarks' model of several clusters."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The benchmarks' instruments measure what they say."""
+"""The benchmarks' measuring functions return correct values."""
 
 import math
 import os

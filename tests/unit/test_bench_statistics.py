@@ -1,4 +1,4 @@
-"""What the benchmarks say of starts, rates, growth and stacks is what was in them."""
+"""The benchmarks compute correct statistics of starts, rates, growth and profiler stacks."""
 
 import math
 

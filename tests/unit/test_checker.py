@@ -1,4 +1,4 @@
-"""The run checker finds every kind of wrong it names, and only what is wrong."""
+"""tests/checker.py finds every kind of violation, and reports none in a correct history."""
 
 import itertools
 from collections.abc import Sequence
@@ -15,14 +15,14 @@ LATER_MS = 1_000_000
 
 
 def run_of(key: str, started_ms: int, **fields: object) -> Run:
-    """A completed run that took 5 ms."""
+    """Returns a completed run that took 5 ms."""
     return replace(Run(key=key, started_ms=started_ms, ended_ms=started_ms + 5), **fields)  # type: ignore[arg-type]
 
 
 def named(
     key: str, scheduled_for_ms: int, delay_ms: int = 10, token: int = 1, attempt: int = 1, **fields: object
 ) -> Run:
-    """A completed run that knows its occurrence."""
+    """Returns a completed run that knows its scheduled time."""
     return run_of(
         key,
         scheduled_for_ms + delay_ms,
@@ -195,7 +195,7 @@ def test_an_occurrence_that_was_skipped_and_ran_is_found() -> None:
 
 
 def fewest_unmatched(targets: Sequence[int], starts: Sequence[int], allowance: int) -> int:
-    """By trying every assignment."""
+    """Returns the least possible number of unmatched targets, by trying every assignment."""
     slots: list[int | None] = [*starts, *[None] * len(targets)]
     best = len(targets)
     for chosen in itertools.permutations(slots, len(targets)):

@@ -1,4 +1,4 @@
-"""Links to nodes carry, hold back, deliver late and lose answers."""
+"""The proxies of tests/cluster/links.py forward, stall, delay and drop traffic."""
 
 import socket
 import threading

@@ -1,4 +1,4 @@
-"""Runs are read as workers wrote them, also those whose process died in between."""
+"""The run log returns the runs that workers logged, including those whose process died before the end."""
 
 import os
 import subprocess

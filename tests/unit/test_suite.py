@@ -26,7 +26,7 @@ def test_by_mark(): ...
 
 
 def outcome_of(directory: Path, files: dict[str, str], *options: str, **environment: str) -> str:
-    """The output of pytest for these files, under the suite's settings."""
+    """Writes these test files, runs pytest on them with the suite's settings, and returns its output."""
     for name, text in files.items():
         (directory / name).write_text(text)
     command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(directory)]

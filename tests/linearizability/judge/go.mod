@@ -1,4 +1,4 @@
-module raftsched/judge
+module raftsched/checker
 
 go 1.19
 

@@ -1,4 +1,4 @@
-// The file that history.py writes, and its division into parts that Porcupine can check one by one.
+// Reads the history file that history.py writes, and divides it into parts that Porcupine can check one by one.
 
 package main
 
@@ -73,8 +73,8 @@ func divide(calls []call) []*part {
 			if c.Kind == read {
 				continue
 			}
-			// Porcupine places every operation somewhere. A write that never returns can take effect at any time after
-			// its call, and a place behind all other operations stands for no effect.
+			// Porcupine must linearize every operation. A write that never returns can take effect at any time after
+			// its call, and a position after all other operations is equivalent to no effect.
 			operation.Return = math.MaxInt64
 		}
 		add("job "+c.Job, &jobModel, operation)

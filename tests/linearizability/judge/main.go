@@ -1,6 +1,6 @@
-// Judge has Porcupine check a history, and prints the verdict as JSON.
+// Checker checks a history with Porcupine, and prints the verdict as JSON.
 //
-//	judge [-limit DURATION] HISTORY PICTURE
+//	checker [-limit DURATION] HISTORY PICTURE
 //
 // PICTURE gets Porcupine's visualisation of the first rejected part. The exit code is 0 whenever there is a verdict.
 package main
@@ -23,7 +23,7 @@ type verdict struct {
 	Undecided string `json:"undecided"`
 }
 
-// check takes one part at a time. Model.Partition would search all parts at once, and name none in its result.
+// check checks one part at a time. Model.Partition would search all parts at once, and not name the failing part.
 func check(parts []*part, limit time.Duration, picture string) (verdict, error) {
 	found := verdict{Rejected: []string{}}
 	for _, p := range parts {
@@ -51,7 +51,7 @@ func main() {
 	limit := flag.Duration("limit", 10*time.Second, "the longest search in one part, which also bounds the memory")
 	flag.Parse()
 	if flag.NArg() != 2 {
-		log.Fatal("usage: judge [-limit DURATION] HISTORY PICTURE")
+		log.Fatal("usage: checker [-limit DURATION] HISTORY PICTURE")
 	}
 	calls, err := readHistory(flag.Arg(0))
 	if err != nil {

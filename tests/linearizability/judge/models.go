@@ -23,7 +23,7 @@ const (
 	unknown   = "unknown"
 )
 
-// A job has the id 0 until an answer shows its id.
+// A job has the id 0 until a response shows its id.
 type job struct {
 	state string
 	id    uint64
@@ -56,7 +56,7 @@ func step(before job, c call) (bool, job) {
 	return c.Outcome == after.state && c.ID == after.id, after
 }
 
-// idModel specifies one id: all answers that show the id belong to the same job. The state is that job's name.
+// idModel specifies one id: all responses that show the id belong to the same job. The state is that job's name.
 var idModel = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, _ any) (bool, any) {

@@ -1,4 +1,4 @@
-"""Runs at the start of a node's Python, and takes the node's suspensions off `time.monotonic`; see suspension.py."""
+"""Subtracts the time that a node was suspended from `time.monotonic`. Python imports it at start; see suspension.py."""
 
 import mmap
 import os
