@@ -116,8 +116,8 @@ class Model:
 
     def resume(self, job: Job) -> bool:
         if job.is_queue_paused:
-            for held in (job,) if job.is_retired else (*job.predecessors, job):
-                self._resume_queue(held)
+            for paused in (job,) if job.is_retired else (*job.predecessors, job):
+                self._resume_queue(paused)
             return True
         if job.is_retired and not job.has_fired and not (job.workflow and job.upstreams):
             return False

@@ -93,9 +93,9 @@ class Connection:
 
     def release(self, source: int, to: int) -> None:
         """That direction is open again."""
-        held = self._stalled[to]
-        while held and not self._is_blocked(source, to) and not self.is_broken:
-            self._hand_over(to, held.popleft())
+        stalled = self._stalled[to]
+        while stalled and not self._is_blocked(source, to) and not self.is_broken:
+            self._hand_over(to, stalled.popleft())
 
     def _arrive(self, source: int, to: int, message: Any) -> None:
         if self.is_broken:
