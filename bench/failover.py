@@ -29,7 +29,7 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import ALLOWANCE_MS
 from tests.cluster.processes import now_ms
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 DISPATCH_P50_AIM_MS = 1_500.0
 DISPATCH_P99_AIM_MS = 3_000.0
@@ -106,7 +106,7 @@ def wait_caught_up(cluster: Cluster, number: int) -> None:
 
 def kill_leader(cluster: Cluster, rng: random.Random) -> dict[str, int]:
     """Once, at a random moment; returns when the cluster is whole again."""
-    let_last("peace before the next kill", rng.uniform(SHORTEST_PEACE_S, LONGEST_PEACE_S))
+    sleep_while("peace before the next kill", rng.uniform(SHORTEST_PEACE_S, LONGEST_PEACE_S))
     leader = cluster.leader()
     in_flight = leases_in_flight(cluster)
     killed_ms = now_ms()

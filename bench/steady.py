@@ -34,7 +34,7 @@ from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 RESULTS = Path(__file__).parent / "results"
 
@@ -117,7 +117,7 @@ def watch(cluster: Cluster, seconds: float) -> list[dict[str, float]]:
     began, samples = time.monotonic(), []
     while (second := time.monotonic() - began) < seconds:
         samples.append({"second": round(second, 1), **sample(cluster)})
-        let_last("the load until the next sample", min(SAMPLE_EVERY_S, max(0.0, began + seconds - time.monotonic())))
+        sleep_while("the load until the next sample", min(SAMPLE_EVERY_S, max(0.0, began + seconds - time.monotonic())))
     return samples
 
 
@@ -158,7 +158,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any],
         for request in cron_batches(arguments.rate, arguments.period_s):
             cluster.api.call(lambda node, request=request: node.jobs.BatchCreateJobs(request, timeout=60.0))
         # From now on every second has its jobs.
-        let_last("every job has begun to recur", arguments.period_s)
+        sleep_while("every job has begun to recur", arguments.period_s)
         cluster.wait_caught_up()
         from_ms = (now_ms() // 1_000 + 1) * 1_000
         before = take_snapshot(cluster)

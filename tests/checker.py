@@ -28,9 +28,9 @@ class Accepted:
     # Times at which the job may run but need not, such as ticks that raced with the create or the cancel.
     optional_targets_ms: Sequence[int] = ()
     # The targets, required or optional, that are not ticks of the schedule. A range of skipped ticks never covers them.
-    beside_schedule_ms: frozenset[int] = frozenset()
+    non_tick_ms: frozenset[int] = frozenset()
     # The optional targets that the count of a range of skipped ticks may or may not include.
-    unsure_ms: frozenset[int] = frozenset()
+    uncertain_ms: frozenset[int] = frozenset()
     # The targets of a backfill. Such a target may be recorded as skipped and still run later.
     backfilled_ms: frozenset[int] = frozenset()
     # False if the create's outcome is unknown, which makes every target optional.
@@ -63,7 +63,7 @@ class Run:
     attempt: int | None = None
     execution: int | None = None
     token: int | None = None
-    put_off: bool = False
+    snoozed: bool = False
 
     @property
     def completed(self) -> bool:
@@ -281,11 +281,11 @@ class _JobCheck:
         for skip in self.skips:
             within = [target for target in self.possible if skip.first_ms <= target <= skip.last_ms]
             if skip.first_ms < skip.last_ms:
-                within = [target for target in within if target not in self.job.beside_schedule_ms]
-            unsure = sum(target in self.job.unsure_ms for target in within) if self.job.unsure_ms else 0
+                within = [target for target in within if target not in self.job.non_tick_ms]
+            uncertain = sum(target in self.job.uncertain_ms for target in within) if self.job.uncertain_ms else 0
             if skip.reason not in self.job.expected_skips:
                 self._found(Kind.UNEXPECTED_SKIP, f"{skip.count} from {skip.first_ms} to {skip.last_ms}: {skip.reason}")
-            elif not len(within) - unsure <= skip.count <= len(within):
+            elif not len(within) - uncertain <= skip.count <= len(within):
                 self._found(
                     Kind.UNEXPECTED_SKIP,
                     f"{skip.count} from {skip.first_ms} to {skip.last_ms}: the schedule has {len(within)} there",
@@ -335,7 +335,7 @@ class _JobCheck:
     def _extra_runs(self) -> int:
         """Counts the duplicate runs: all but the first run of each attempt at each occurrence."""
         # A snoozed run repeats its attempt on purpose, so it is not a duplicate.
-        counted = [run for run in self.runs if not run.put_off]
+        counted = [run for run in self.runs if not run.snoozed]
         named = Counter((run.scheduled_for_ms, run.attempt) for run in counted if run.scheduled_for_ms is not None)
         extra = sum(count - 1 for count in named.values())
         anonymous = [run.started_ms for run in counted if run.scheduled_for_ms is None]

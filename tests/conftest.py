@@ -7,13 +7,13 @@ from collections.abc import Generator
 import pytest
 from hypothesis import settings
 
-from tests.waiting import PATIENCE
+from tests.waiting import TIMEOUT_SCALE
 
 pytest_plugins = ["tests.selection", "tests.skips"]
 
 # These limits end a test that hangs. They include its fixtures, which may have to download a program first.
-TIME_LIMIT_S = 600 * PATIENCE
-SOAK_TIME_LIMIT_S = 3_600 * PATIENCE
+TIME_LIMIT_S = 600 * TIMEOUT_SCALE
+SOAK_TIME_LIMIT_S = 3_600 * TIMEOUT_SCALE
 
 # Property tests are seeded and have no deadlines. `--hypothesis-profile default` tries new examples.
 settings.load_profile("ci")

@@ -41,13 +41,13 @@ class Postgres:
         settings = ["--listen_addresses=", "--max_prepared_transactions=1"]
         server = self._server = self._run("postgres", "-F", "-k", str(self.directory), *settings)
 
-        def answers() -> bool:
+        def accepts_connections() -> bool:
             assert server.poll() is None, self._log()
             with contextlib.suppress(psycopg.OperationalError), self.connect():
                 return True
             return False
 
-        until(answers, "PostgreSQL answers")
+        until(accepts_connections, "PostgreSQL answers")
 
     def stop(self) -> None:
         """Stops the server with a fast shutdown, which closes all connections, as a restart of the service does."""

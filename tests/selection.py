@@ -10,7 +10,7 @@ TESTS = Path(__file__).resolve().parent
 UNIT = TESTS / "unit"
 # Lint, format, types, layers and the manual's links.
 REPOSITORY_CHECKS = (UNIT / "test_house.py", UNIT / "test_docs.py")
-QUICK_FUNCTIONS_OF_A_FILE = 5
+QUICK_FUNCTIONS_PER_FILE = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -40,7 +40,7 @@ def quick_sample(items: list[pytest.Item]) -> list[pytest.Item]:
         if item.path not in REPOSITORY_CHECKS and not any(map(item.get_closest_marker, ("cluster", "hypothesis"))):
             cases[item.path].setdefault(item.nodeid.partition("[")[0], item)
     checks = [item for item in items if item.path in REPOSITORY_CHECKS]
-    return checks + [item for firsts in cases.values() for item in list(firsts.values())[:QUICK_FUNCTIONS_OF_A_FILE]]
+    return checks + [item for firsts in cases.values() for item in list(firsts.values())[:QUICK_FUNCTIONS_PER_FILE]]
 
 
 def slow_first(items: list[pytest.Item], processes: int) -> list[pytest.Item]:
@@ -58,10 +58,10 @@ def slow_first(items: list[pytest.Item], processes: int) -> list[pytest.Item]:
     slow = sorted(directories.values(), key=len, reverse=True)
     ordered: list[pytest.Item] = []
     end = 0
-    for share in range(processes):
-        end += (len(items) - end) // (processes - share)
-        ordered += [item for directory in slow[share::processes] for item in directory]
-        room = max(0, end - len(ordered))
-        ordered += fill[:room]
-        del fill[:room]
+    for chunk in range(processes):
+        end += (len(items) - end) // (processes - chunk)
+        ordered += [item for directory in slow[chunk::processes] for item in directory]
+        unfilled = max(0, end - len(ordered))
+        ordered += fill[:unfilled]
+        del fill[:unfilled]
     return ordered + fill

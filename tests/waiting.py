@@ -13,12 +13,12 @@ from typing import TypeVar
 T = TypeVar("T")
 
 # This factor multiplies every deadline.
-PATIENCE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
+TIMEOUT_SCALE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
 
 _UNNAMED = "the condition holds"
-_USUAL_S = 60.0
+_DEFAULT_S = 60.0
 # The deadline for waits that need no polling: an event, a future, a process or a call.
-DEADLINE_S = _USUAL_S * PATIENCE
+DEADLINE_S = _DEFAULT_S * TIMEOUT_SCALE
 
 
 class DeadlinePassed(AssertionError):
@@ -26,44 +26,44 @@ class DeadlinePassed(AssertionError):
 
 
 def until(
-    condition: Callable[[], T | None], what: str = _UNNAMED, deadline_s: float = _USUAL_S, every_s: float = 0.05
+    condition: Callable[[], T | None], what: str = _UNNAMED, deadline_s: float = _DEFAULT_S, every_s: float = 0.05
 ) -> T:
     """Polls `condition` until it returns a true value, and returns that value.
 
     Raises DeadlinePassed, which quotes `what`, after `deadline_s` times TIMEOUT_SCALE.
     """
     began_s = time.monotonic()
-    while not (answer := condition()):
+    while not (result := condition()):
         waited_s = time.monotonic() - began_s
-        if waited_s > deadline_s * PATIENCE:
-            raise _too_late(what, deadline_s, answer)
+        if waited_s > deadline_s * TIMEOUT_SCALE:
+            raise _deadline_error(what, deadline_s, result)
         # Polling puts load on the nodes, so the interval grows during a long wait.
         time.sleep(min(max(every_s, waited_s / 10), 4 * every_s))
-    return answer
+    return result
 
 
 async def eventually(
     condition: Callable[[], Awaitable[T | None] | T | None],
     what: str = _UNNAMED,
-    deadline_s: float = _USUAL_S,
+    deadline_s: float = _DEFAULT_S,
     every_s: float = 0.01,
 ) -> T:
     """Like `until`, on an event loop. The condition may be a coroutine function, and is cancelled at the deadline."""
-    answer = None
+    result = None
     try:
-        async with asyncio.timeout(deadline_s * PATIENCE) as deadline:
+        async with asyncio.timeout(deadline_s * TIMEOUT_SCALE) as deadline:
             while True:
-                asked = condition()
-                if answer := await asked if inspect.isawaitable(asked) else asked:
-                    return answer
+                returned = condition()
+                if result := await returned if inspect.isawaitable(returned) else returned:
+                    return result
                 await asyncio.sleep(every_s)
     except TimeoutError:
         if deadline.expired():
-            raise _too_late(what, deadline_s, answer) from None
+            raise _deadline_error(what, deadline_s, result) from None
         raise
 
 
-def let_last(_fault: str, seconds: float) -> None:
+def sleep_while(_fault: str, seconds: float) -> None:
     """Sleeps so that a fault, which the first argument describes, lasts for `seconds`.
 
     The duration is part of the test case, so TIMEOUT_SCALE does not apply.
@@ -71,5 +71,5 @@ def let_last(_fault: str, seconds: float) -> None:
     time.sleep(seconds)
 
 
-def _too_late(what: str, deadline_s: float, answer: object) -> DeadlinePassed:
-    return DeadlinePassed(f"not within {deadline_s * PATIENCE:g} s: {what}; last answer: {answer!r}")
+def _deadline_error(what: str, deadline_s: float, result: object) -> DeadlinePassed:
+    return DeadlinePassed(f"not within {deadline_s * TIMEOUT_SCALE:g} s: {what}; last answer: {result!r}")

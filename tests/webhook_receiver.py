@@ -19,8 +19,8 @@ class Receiver(ThreadingHTTPServer):
         self.origin = f"http://127.0.0.1:{self.server_port}"
         self.url = f"{self.origin}/hooks/token-in-path"
         self.secret = new_webhook_secret()
-        self.answers: list[int] = []
-        self.usual_answer = 204
+        self.statuses: list[int] = []
+        self.default_status = 204
         # These headers are added to every response.
         self.headers: dict[str, str] = {}
         # The target and the Proxy-Authorization of each request: the receiver can also stand in for a proxy.
@@ -40,7 +40,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
         message = Webhook(self.server.secret).verify(body, dict(self.headers))
-        status = self.server.answers.pop(0) if self.server.answers else self.server.usual_answer
+        status = self.server.statuses.pop(0) if self.server.statuses else self.server.default_status
         self.server.requests.append(self.headers["webhook-id"])
         self.server.targets.append((self.path, self.headers["Proxy-Authorization"]))
         if status < 300:

@@ -24,14 +24,14 @@ from raftsched.v1 import (
     job_pb2_grpc,
     workflow_pb2_grpc,
 )
-from tests.waiting import PATIENCE
+from tests.waiting import TIMEOUT_SCALE
 
 T = TypeVar("T")
 
 RETRYABLE = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED}
 
 # After a failed call, the client avoids that node for this long, unless all other nodes have failed too.
-SIT_OUT_S = 5.0
+AVOID_FAILED_NODE_S = 5.0
 
 
 def error_of(error: grpc.RpcError) -> tuple[grpc.StatusCode, str, list[str]]:
@@ -52,7 +52,7 @@ class Node:
 
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None = None) -> None:
         self.address = address
-        self.sits_out_until = 0.0
+        self.avoided_until = 0.0
         # gRPC's global subchannel pool would pass on the reconnect backoff of a node that another test killed.
         options = [
             ("grpc.use_local_subchannel_pool", 1),
@@ -76,15 +76,15 @@ class Node:
         """Returns the node's status, or None if the call fails with a retryable error."""
         request = cluster_pb2.GetStatusRequest(read={"linearizable": True} if linearizable else None)
         try:
-            return self.cluster.GetStatus(request, timeout=timeout_s * PATIENCE)
+            return self.cluster.GetStatus(request, timeout=timeout_s * TIMEOUT_SCALE)
         except grpc.RpcError as error:
             if error.code() in RETRYABLE:
                 return None
             raise
 
-    def retire(self) -> None:
+    def exclude(self) -> None:
         """Stops `Api` from choosing this node for a call. A test can still call the node directly."""
-        self.sits_out_until = float("inf")
+        self.avoided_until = float("inf")
 
     def close(self) -> None:
         self.channel.close()
@@ -96,7 +96,7 @@ class Api:
     def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None) -> None:
         self._credentials = credentials
         self.nodes = [Node(address, credentials) for address in addresses]
-        self._turn = itertools.count()
+        self._cursor = itertools.count()
         # Counts the failed attempts that were retried, by status code.
         self.retried: Counter[str] = Counter()
 
@@ -112,7 +112,7 @@ class Api:
 
         Raises a non-retryable error at once, and a retryable error after the deadline.
         """
-        deadline = time.monotonic() + deadline_s * PATIENCE
+        deadline = time.monotonic() + deadline_s * TIMEOUT_SCALE
         while True:
             chosen = node or self._next_node()
             try:
@@ -121,33 +121,33 @@ class Api:
                 if error.code() not in RETRYABLE or time.monotonic() > deadline:
                     raise
                 self.retried[error.code().name] += 1
-            chosen.sits_out_until = max(chosen.sits_out_until, time.monotonic() + SIT_OUT_S)
+            chosen.avoided_until = max(chosen.avoided_until, time.monotonic() + AVOID_FAILED_NODE_S)
             time.sleep(0.05)
 
     def _next_node(self) -> Node:
         """Picks a node round-robin. Skips the nodes that failed recently, unless all of them did."""
         now = time.monotonic()
-        usable = [node for node in self.nodes if node.sits_out_until < now] or self.nodes
-        return usable[next(self._turn) % len(usable)]
+        usable = [node for node in self.nodes if node.avoided_until < now] or self.nodes
+        return usable[next(self._cursor) % len(usable)]
 
     def create(
         self, job: job_pb2.Job, request_id: str | None = None, node: Node | None = None, deadline_s: float = 40.0
     ) -> job_pb2.CreateJobResponse:
         request = job_pb2.CreateJobRequest(job=job, request_id=request_id or uuid.uuid4().hex)
-        return self.call(lambda n: n.jobs.CreateJob(request, timeout=5 * PATIENCE), deadline_s, node)
+        return self.call(lambda n: n.jobs.CreateJob(request, timeout=5 * TIMEOUT_SCALE), deadline_s, node)
 
     def create_batch(self, jobs: Sequence[job_pb2.Job], request_id: str | None = None) -> Sequence[int]:
         request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=request_id or uuid.uuid4().hex)
-        timeout_s = (5 + len(jobs) / 500) * PATIENCE
+        timeout_s = (5 + len(jobs) / 500) * TIMEOUT_SCALE
         return self.call(lambda n: n.jobs.BatchCreateJobs(request, timeout=timeout_s)).job_ids
 
     def get(self, job_id: int, *, linearizable: bool = True) -> job_pb2.Job:
         request = job_pb2.GetJobRequest(id=job_id, read=job_pb2.ReadOptions(linearizable=linearizable))
-        return self.call(lambda n: n.jobs.GetJob(request, timeout=5 * PATIENCE)).job
+        return self.call(lambda n: n.jobs.GetJob(request, timeout=5 * TIMEOUT_SCALE)).job
 
     def cancel(self, job_id: int, node: Node | None = None) -> job_pb2.Job:
         request = job_pb2.CancelJobRequest(id=job_id, request_id=uuid.uuid4().hex)
-        return self.call(lambda n: n.jobs.CancelJob(request, timeout=10 * PATIENCE), node=node).job
+        return self.call(lambda n: n.jobs.CancelJob(request, timeout=10 * TIMEOUT_SCALE), node=node).job
 
     def executions(self, job_id: int) -> list[execution_pb2.Execution]:
         """Returns all executions of the job, oldest first, from linearizable reads."""
@@ -156,7 +156,7 @@ class Api:
             request = execution_pb2.ListExecutionsRequest(
                 job_id=job_id, page_size=1_000, page_token=token, read=job_pb2.ReadOptions(linearizable=True)
             )
-            answer = self.call(lambda n: n.executions.ListExecutions(request, timeout=5 * PATIENCE))
+            answer = self.call(lambda n: n.executions.ListExecutions(request, timeout=5 * TIMEOUT_SCALE))
             return answer.executions, answer.next_page_token
 
         return list(_pages(fetch))[::-1]
@@ -166,7 +166,7 @@ class Api:
             request = execution_pb2.ListSkippedOccurrencesRequest(
                 job_id=job_id, page_size=1_000, page_token=token, read=job_pb2.ReadOptions(linearizable=True)
             )
-            answer = self.call(lambda n: n.executions.ListSkippedOccurrences(request, timeout=5 * PATIENCE))
+            answer = self.call(lambda n: n.executions.ListSkippedOccurrences(request, timeout=5 * TIMEOUT_SCALE))
             return answer.occurrences, answer.next_page_token
 
         return list(_pages(fetch))
@@ -179,7 +179,7 @@ class Api:
                 page_token=token,
                 read=job_pb2.ReadOptions(linearizable=True),
             )
-            answer = self.call(lambda n: n.jobs.ListJobs(request, timeout=5 * PATIENCE))
+            answer = self.call(lambda n: n.jobs.ListJobs(request, timeout=5 * TIMEOUT_SCALE))
             return answer.jobs, answer.next_page_token
 
         return list(_pages(fetch))

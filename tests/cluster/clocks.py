@@ -24,14 +24,14 @@ CLOCK_VARIABLE = "RAFTSCHED_TEST_CLOCK"
 
 
 @functools.cache
-def _objection() -> str:
+def _skip_reason() -> str:
     """Returns why clocks cannot be shifted on this machine, or "" if they can."""
-    _, objection = compiled(SOURCE)
-    if objection:
-        return objection
+    _, skip_reason = compiled(SOURCE)
+    if skip_reason:
+        return skip_reason
     with tempfile.TemporaryDirectory() as directory:
         clock = Clock(Path(directory) / "clock")
-        clock.set_off(3_600)
+        clock.set_offset(3_600)
         script = "import time; print(int(time.time()))"
         command = [sys.executable, "-c", script]
         environment = {**os.environ, **clock.environment}
@@ -43,7 +43,7 @@ def _objection() -> str:
 
 def require_clocks() -> None:
     """Skips the test if clocks cannot be shifted on this machine."""
-    if reason := _objection():
+    if reason := _skip_reason():
         pytest.skip(reason)
 
 
@@ -65,7 +65,7 @@ class Clock:
             BOOT_VARIABLE: str(time.time_ns() - time.monotonic_ns()),
         }
 
-    def set_off(self, seconds: int) -> None:
+    def set_offset(self, seconds: int) -> None:
         """Sets the clock `seconds` ahead of the machine's clock, or behind it if `seconds` is negative."""
         with self._file.open("r+b", buffering=0) as shared:
             shared.write(struct.pack("=q", seconds))

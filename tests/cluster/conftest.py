@@ -43,7 +43,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.fixture(scope="session")
-def _shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def _session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path_factory.mktemp("shared") / "cluster")
     try:
         yield cluster.start()
@@ -52,15 +52,15 @@ def _shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 
 @pytest.fixture
-def calm_cluster(_shared_cluster: Cluster) -> Iterator[Cluster]:
+def shared_cluster(_session_cluster: Cluster) -> Iterator[Cluster]:
     """Three nodes without workers, shared by the tests that inject no faults.
 
     After each test, all nodes must be alive and have equal digests.
     """
-    yield _shared_cluster
-    for node in _shared_cluster.nodes.values():
+    yield _session_cluster
+    for node in _session_cluster.nodes.values():
         node.require_alive()
-    _shared_cluster.wait_equal_digests()
+    _session_cluster.wait_equal_digests()
 
 
 @pytest.fixture(scope="session")

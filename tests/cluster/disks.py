@@ -27,19 +27,19 @@ FILLER = "filler"
 _COMMANDS = ("mkfs.ext4", "mount", "umount", "losetup")
 
 
-class NoDisks(Exception):
+class DisksUnavailable(Exception):
     """This machine or user cannot create or mount a disk image. The message says why."""
 
 
 def _run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise NoDisks(f"{' '.join(command)}: {done.stderr.strip()}")
+        raise DisksUnavailable(f"{' '.join(command)}: {done.stderr.strip()}")
     return done.stdout
 
 
 @functools.cache
-def _objection() -> str:
+def _skip_reason() -> str:
     """Returns why test disks are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
         return "mounting a disk needs root"
@@ -48,12 +48,12 @@ def _objection() -> str:
     with tempfile.TemporaryDirectory() as directory:
         try:
             disk = Disk(Path(directory), mebibytes=8)
-        except NoDisks as error:
+        except DisksUnavailable as error:
             return f"no disk in a file here: {error}"
         try:
             disk.lose_power()
             disk.restore_power()
-        except (NoDisks, OSError) as error:
+        except (DisksUnavailable, OSError) as error:
             return f"no loss of power here: {error}"
         finally:
             disk.close()
@@ -62,7 +62,7 @@ def _objection() -> str:
 
 def require_disks() -> None:
     """Skips the test if test disks are unavailable on this machine."""
-    if reason := _objection():
+    if reason := _skip_reason():
         pytest.skip(reason)
 
 
@@ -97,7 +97,7 @@ class Disk:
                         raise
                     size //= 2
 
-    def make_room(self) -> None:
+    def free_space(self) -> None:
         (self.path / FILLER).unlink()
 
     def lose_power(self) -> None:
@@ -124,7 +124,7 @@ class Disk:
             until(lambda: not _run("losetup", "--associated", str(self._image)), f"{self._image} is released")
 
     def _unmounted(self) -> bool:
-        with contextlib.suppress(NoDisks):
+        with contextlib.suppress(DisksUnavailable):
             _run("umount", str(self.path))
             return True
         return False

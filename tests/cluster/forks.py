@@ -49,7 +49,7 @@ class Fork:
         # Forks inherit their parent's hash seed. Each node gets a separate parent, because equal seeds would hide code
         # that depends on the iteration order of a set.
         self._parent = _parent(python, cwd, arguments[0], name if arguments[0] == "node" else "")
-        self.pid: int = self._parent.ask(
+        self.pid: int = self._parent.call(
             arguments=arguments, environment=environment, log=str(log_path), network=network
         )
         self.returncode: int | None = None
@@ -57,7 +57,7 @@ class Fork:
     def poll(self) -> int | None:
         with self._parent.lock:
             if self.returncode is None:
-                self.returncode = self._parent.ask(poll=self.pid)
+                self.returncode = self._parent.call(poll=self.pid)
         return self.returncode
 
 
@@ -70,7 +70,7 @@ class _Parent:
         self._popen = subprocess.Popen(command, cwd=cwd, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         atexit.register(self._popen.communicate)
 
-    def ask(self, **request: object) -> Any:
+    def call(self, **request: object) -> Any:
         with self.lock:
             print(json.dumps(request), file=self._popen.stdin, flush=True)
             answer = self._popen.stdout.readline()
@@ -109,7 +109,7 @@ def _serve() -> dict[str, Any] | None:
     return None
 
 
-def _become(arguments: list[str], environment: dict[str, str], log: str, network: str) -> None:
+def _run_command(arguments: list[str], environment: dict[str, str], log: str, network: str) -> None:
     with open(os.devnull) as nothing, open(log, "ab") as output:
         for descriptor, file in enumerate((nothing, output, output)):
             os.dup2(file.fileno(), descriptor)
@@ -127,4 +127,4 @@ def _become(arguments: list[str], environment: dict[str, str], log: str, network
 if __name__ == "__main__":
     _load(sys.argv[1])
     if wanted := _serve():
-        _become(**wanted)
+        _run_command(**wanted)

@@ -33,7 +33,7 @@ class Machine:
     python: str = sys.executable
 
 
-ORDINARY = Machine()
+DEFAULT_MACHINE = Machine()
 
 
 class Cluster:
@@ -113,7 +113,7 @@ class Cluster:
         return Process(f"node-{number}", command, self.directory / "logs" / f"node-{number}.log", environment)
 
     def _machine(self, number: int) -> Machine:
-        return self._machines.get(number, ORDINARY)
+        return self._machines.get(number, DEFAULT_MACHINE)
 
     @property
     def links(self) -> Links:
@@ -147,11 +147,11 @@ class Cluster:
         self.nodes[number].start()
         return number
 
-    def retire(self, number: int) -> None:
+    def exclude(self, number: int) -> None:
         """Excludes a removed node from later calls and checks. Its process keeps running."""
         del self.addresses[number]
         self.former_nodes[number] = self.nodes.pop(number)
-        self.node(number).retire()
+        self.node(number).exclude()
 
     @property
     def processes(self) -> list[Process]:
@@ -242,11 +242,11 @@ class Cluster:
             for number in wanted:
                 self.nodes[number].require_alive()
             answers = self.statuses()
-            mine = [answers[number] for number in wanted if number in answers]
+            wanted_statuses = [answers[number] for number in wanted if number in answers]
             return (
-                len(mine) == len(wanted)
-                and all(status.health == cluster_pb2.NODE_HEALTH_SERVING for status in mine)
-                and len({status.leader for status in mine} - {0}) == 1
+                len(wanted_statuses) == len(wanted)
+                and all(status.health == cluster_pb2.NODE_HEALTH_SERVING for status in wanted_statuses)
+                and len({status.leader for status in wanted_statuses} - {0}) == 1
             )
 
         until(serving, f"nodes {wanted} serve", deadline_s)
@@ -265,7 +265,7 @@ class Cluster:
 
         until(equal, "all nodes have applied the same index")
 
-    def write_states(self) -> None:
+    def commit_states(self) -> None:
         """Makes every node commit its applied entries to the state's LMDB file, by sending it a linearizable read."""
         for number in self.nodes:
             read = job_pb2.ReadOptions(linearizable=True)

@@ -39,13 +39,13 @@ def timestamp(time_ms: int) -> Timestamp:
     return moment
 
 
-def recorded_job(key: str, *, sleep_ms: int = 0, failures: int = 0, held_by: str = "") -> job_pb2.Job:
+def recorded_job(key: str, *, sleep_ms: int = 0, failures: int = 0, blocked_by: str = "") -> job_pb2.Job:
     """Returns a job without a schedule for the handler in handlers.py, which logs each run under `key`.
 
     Each run sleeps for `sleep_ms`, and then waits while the file `blocked_by` exists. The first `failures` attempts
     fail.
     """
-    payload = {"key": key, "sleep_ms": sleep_ms, "failures": failures, "held_by": held_by}
+    payload = {"key": key, "sleep_ms": sleep_ms, "failures": failures, "held_by": blocked_by}
     job = job_pb2.Job(handler=HANDLER, payload=json.dumps(payload).encode())
     job.retry.initial_backoff.FromMilliseconds(200)
     return job
@@ -56,7 +56,7 @@ class _Entry:
     accepted: Accepted
     job_id: int = 0
     every_ms: int = 0
-    asked_ms: int = 0
+    requested_ms: int = 0
     confirmed_ms: int = 0
 
 
@@ -67,18 +67,18 @@ class Ledger:
     cluster: Cluster
     entries: dict[str, _Entry] = field(default_factory=dict)
 
-    def once(self, key: str, run_at_ms: int, **how: int | str) -> int:
+    def once(self, key: str, run_at_ms: int, **behaviour: int | str) -> int:
         """Creates a one-off; returns its id."""
-        return self.batch({key: run_at_ms}, **how)[0]
+        return self.batch({key: run_at_ms}, **behaviour)[0]
 
-    def batch(self, run_at_ms: dict[str, int], **how: int | str) -> Sequence[int]:
+    def batch(self, run_at_ms: dict[str, int], **behaviour: int | str) -> Sequence[int]:
         """Creates a one-off for each key, all in one call, and returns their ids.
 
         `behaviour` goes to `recorded_job`.
         """
         jobs = []
         for key, time_ms in run_at_ms.items():
-            job = recorded_job(key, **how)
+            job = recorded_job(key, **behaviour)
             job.run_at.CopyFrom(timestamp(time_ms))
             jobs.append(job)
         # If the call fails, it is unknown whether these jobs exist.
@@ -106,19 +106,19 @@ class Ledger:
         catch_up: job_pb2.CatchUpPolicy = job_pb2.CATCH_UP_POLICY_LATEST,
         overlap: job_pb2.OverlapPolicy = job_pb2.OVERLAP_POLICY_SKIP,
         expected_skips: Sequence[str] = (),
-        **how: int,
+        **behaviour: int,
     ) -> int:
         """Creates a cron job that ticks every `every_s` seconds, and returns its id. `every_s` must divide 60."""
         assert 60 % every_s == 0
-        job = recorded_job(key, **how)
+        job = recorded_job(key, **behaviour)
         job.cron.expression = f"*/{every_s} * * * * *"
         job.catch_up = catch_up
         job.overlap = overlap
-        asked_ms = now_ms()
+        requested_ms = now_ms()
         entry = _Entry(
             Accepted(key, [], confirmed=False, expected_skips=frozenset(expected_skips)),
             every_ms=every_s * 1_000,
-            asked_ms=asked_ms,
+            requested_ms=requested_ms,
         )
         self.entries[key] = entry
         entry.job_id = self.cluster.api.create(job).job.id
@@ -209,12 +209,12 @@ def _with_targets(entry: _Entry) -> Accepted:
     every_ms, accepted = entry.every_ms, entry.accepted
     assert accepted.cancel_requested_ms is not None, f"{accepted.key} still recurs"
     assert accepted.cancel_confirmed_ms is not None
-    first_ms = entry.asked_ms // every_ms * every_ms + every_ms
+    first_ms = entry.requested_ms // every_ms * every_ms + every_ms
     possible = range(first_ms, accepted.cancel_confirmed_ms + every_ms, every_ms)
-    sure = range(entry.confirmed_ms, accepted.cancel_requested_ms - CANCEL_RACE_MS)
+    required = range(entry.confirmed_ms, accepted.cancel_requested_ms - CANCEL_RACE_MS)
     return replace(
         accepted,
-        targets_ms=[tick for tick in possible if tick in sure],
-        optional_targets_ms=[tick for tick in possible if tick not in sure],
+        targets_ms=[tick for tick in possible if tick in required],
+        optional_targets_ms=[tick for tick in possible if tick not in required],
         expected_skips=accepted.expected_skips | {"CANCELLED"},
     )

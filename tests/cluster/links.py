@@ -27,14 +27,14 @@ class _Link:
     def __init__(self, target: str) -> None:
         self._host, _, port = target.rpartition(":")
         self._port = int(port)
-        self.mended = asyncio.Event()
-        self.mended.set()
-        self.answering = asyncio.Event()
-        self.answering.set()
+        self.forwarding = asyncio.Event()
+        self.forwarding.set()
+        self.responding = asyncio.Event()
+        self.responding.set()
         self._connections: set[asyncio.Task[None]] = set()
 
     def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.get_running_loop().create_task(self._carry(reader, writer))
+        task = asyncio.get_running_loop().create_task(self._proxy(reader, writer))
         self._connections.add(task)
         task.add_done_callback(self._connections.discard)
 
@@ -42,11 +42,11 @@ class _Link:
         """Closes all connections, and drops their buffered traffic. Responses pass again on new connections."""
         for task in self._connections:
             task.cancel()
-        self.answering.set()
+        self.responding.set()
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _proxy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            await self.mended.wait()
+            await self.forwarding.wait()
             far_reader, far_writer = await asyncio.open_connection(self._host, self._port)
         except (OSError, asyncio.CancelledError) as error:
             writer.close()
@@ -54,10 +54,11 @@ class _Link:
                 raise
             return
         await asyncio.gather(
-            self._pump(reader, far_writer, self.mended), self._pump(far_reader, writer, self.mended, self.answering)
+            self._forward(reader, far_writer, self.forwarding),
+            self._forward(far_reader, writer, self.forwarding, self.responding),
         )
 
-    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *gates: asyncio.Event) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *gates: asyncio.Event) -> None:
         try:
             while data := await reader.read(CHUNK_BYTES):
                 for gate in gates:
@@ -71,7 +72,7 @@ class _Link:
             writer.close()
 
 
-class _Board(Generic[K]):
+class _Proxies(Generic[K]):
     """One link for each key of `targets`, to that key's address. A background thread serves them until `close`."""
 
     def __init__(self, targets: Mapping[K, str]) -> None:
@@ -107,7 +108,7 @@ class _Board(Generic[K]):
         self._loop.close()
 
 
-class Links(_Board[tuple[int, int]]):
+class Links(_Proxies[tuple[int, int]]):
     """All links between the nodes at `addresses`."""
 
     def __init__(self, addresses: Mapping[int, str]) -> None:
@@ -119,60 +120,60 @@ class Links(_Board[tuple[int, int]]):
 
     def cut(self, one: int, other: int) -> None:
         """Stalls all traffic between two nodes, in both directions."""
-        self._set(one, other, mended=False)
+        self._set(one, other, forwarding=False)
 
-    def deafen(self, node: int) -> None:
+    def block_inbound(self, node: int) -> None:
         """Stalls the other nodes' connections to `node`, like a firewall that allows only outgoing connections."""
         for other in self._others(node):
-            self._loop.call_soon_threadsafe(self._links[other, node].mended.clear)
+            self._loop.call_soon_threadsafe(self._links[other, node].forwarding.clear)
 
-    def mend(self, one: int, other: int) -> None:
-        self._set(one, other, mended=True)
+    def heal(self, one: int, other: int) -> None:
+        self._set(one, other, forwarding=True)
 
-    def hold(self, from_node: int, to_node: int) -> None:
+    def stall(self, from_node: int, to_node: int) -> None:
         """Buffers the messages of one direction, until `release`."""
-        self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.clear)
+        self._loop.call_soon_threadsafe(self._links[from_node, to_node].forwarding.clear)
 
     def release(self, from_node: int, to_node: int) -> None:
-        self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.set)
+        self._loop.call_soon_threadsafe(self._links[from_node, to_node].forwarding.set)
 
     def break_connections(self, from_node: int, to_node: int) -> None:
         """Closes the connections of one direction, and drops their buffered messages."""
         self._loop.call_soon_threadsafe(self._links[from_node, to_node].break_connections)
 
-    def is_mended(self, one: int, other: int) -> bool:
-        return self._links[one, other].mended.is_set()
+    def is_forwarding(self, one: int, other: int) -> bool:
+        return self._links[one, other].forwarding.is_set()
 
     def isolate(self, node: int) -> None:
         for other in self._others(node):
             self.cut(node, other)
 
-    def mend_all(self) -> None:
+    def heal_all(self) -> None:
         for one, other in self._links:
-            self.mend(one, other)
+            self.heal(one, other)
 
     def _others(self, node: int) -> Iterable[int]:
         return (other for other in self._nodes if other != node)
 
-    def _set(self, one: int, other: int, *, mended: bool) -> None:
+    def _set(self, one: int, other: int, *, forwarding: bool) -> None:
         for pair in ((one, other), (other, one)):
-            event = self._links[pair].mended
-            self._loop.call_soon_threadsafe(event.set if mended else event.clear)
+            event = self._links[pair].forwarding
+            self._loop.call_soon_threadsafe(event.set if forwarding else event.clear)
 
 
-class Routes(_Board[int]):
+class Routes(_Proxies[int]):
     """Proxies from workers to the nodes. Requests always arrive, but a test can stall and drop the responses."""
 
     @property
     def addresses(self) -> list[str]:
         return [self._address(node) for node in self._links]
 
-    def hold_answers(self) -> None:
+    def stall_responses(self) -> None:
         """Buffers all responses of the nodes from now on."""
         for link in self._links.values():
-            self._loop.call_soon_threadsafe(link.answering.clear)
+            self._loop.call_soon_threadsafe(link.responding.clear)
 
-    def lose_answers(self) -> None:
+    def drop_responses(self) -> None:
         """Closes every connection, and drops the buffered responses. New connections work."""
         for link in self._links.values():
             self._loop.call_soon_threadsafe(link.break_connections)

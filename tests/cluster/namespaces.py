@@ -19,22 +19,22 @@ from tests.waiting import until
 
 PORT = 7_100
 # A locally administered MAC address that no interface of these tests has.
-NOBODY = "02:00:00:00:de:ad"
+UNUSED_MAC = "02:00:00:00:de:ad"
 
 
-class NoNamespaces(Exception):
+class NamespacesUnavailable(Exception):
     """This machine or user cannot set up network namespaces. The message says why."""
 
 
 def _ip(*arguments: str) -> str:
     done = subprocess.run(["ip", *arguments], capture_output=True, text=True, check=False)
     if done.returncode:
-        raise NoNamespaces(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
+        raise NamespacesUnavailable(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
     return done.stdout
 
 
 @functools.cache
-def _objection() -> str:
+def _skip_reason() -> str:
     """Returns why network namespaces are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
         return "network namespaces need root"
@@ -42,19 +42,19 @@ def _objection() -> str:
         return "network namespaces need the command ip (Debian: iproute2)"
     try:
         Namespaces([1]).close()
-    except NoNamespaces as error:
+    except NamespacesUnavailable as error:
         return f"no network namespaces here: {error}"
     return ""
 
 
 def require_namespaces() -> None:
     """Skips the test if network namespaces are unavailable on this machine."""
-    if reason := _objection():
+    if reason := _skip_reason():
         pytest.skip(reason)
 
 
 class Namespaces:
-    """One namespace for each of `nodes` until `close`. Raises NoNamespaces."""
+    """One namespace for each of `nodes` until `close`. Raises NamespacesUnavailable."""
 
     def __init__(self, nodes: Iterable[int]) -> None:
         self._nodes = list(nodes)
@@ -65,7 +65,7 @@ class Namespaces:
         self._cut: set[tuple[int, int]] = set()
         try:
             self._make()
-        except NoNamespaces:
+        except NamespacesUnavailable:
             self.close()
             raise
 
@@ -103,16 +103,16 @@ class Namespaces:
 
     def cut(self, one: int, other: int) -> None:
         """Drops all packets between two nodes, in both directions."""
-        self.cut_way(one, other)
-        self.cut_way(other, one)
+        self.cut_one_way(one, other)
+        self.cut_one_way(other, one)
 
-    def cut_way(self, sender: int, receiver: int) -> None:
+    def cut_one_way(self, sender: int, receiver: int) -> None:
         """Drops the packets from `sender` to `receiver`. The other direction is unchanged."""
-        hole = ("lladdr", NOBODY, "nud", "permanent", "dev", "eth0")
+        hole = ("lladdr", UNUSED_MAC, "nud", "permanent", "dev", "eth0")
         _ip("-n", self._name(sender), "neigh", "replace", self._host(receiver), *hole)
         self._cut.add((sender, receiver))
 
-    def mend(self, one: int, other: int) -> None:
+    def heal(self, one: int, other: int) -> None:
         for sender, receiver in ((one, other), (other, one)):
             if (sender, receiver) in self._cut:
                 _ip("-n", self._name(sender), "neigh", "del", self._host(receiver), "dev", "eth0")
@@ -130,7 +130,7 @@ class Namespaces:
             for other in self._nodes:
                 if one < other:
                     together = any(one in group and other in group for group in groups)
-                    (self.mend if together else self.cut)(one, other)
+                    (self.heal if together else self.cut)(one, other)
 
     def unplug(self, node: int) -> None:
         """Takes the node's interface down, which cuts it off from workers and clients too."""
@@ -139,18 +139,18 @@ class Namespaces:
     def plug(self, node: int) -> None:
         _ip("link", "set", self._name(node), "up")
 
-    def mend_all(self) -> None:
+    def heal_all(self) -> None:
         for sender, receiver in list(self._cut):
-            self.mend(sender, receiver)
+            self.heal(sender, receiver)
         for node in self._nodes:
             self.plug(node)
 
     def close(self) -> None:
         """Deletes the namespaces and the bridge. The processes in the namespaces must have exited."""
         for node in self._nodes:
-            with contextlib.suppress(NoNamespaces):
+            with contextlib.suppress(NamespacesUnavailable):
                 _ip("netns", "del", self._name(node))
-        with contextlib.suppress(NoNamespaces):
+        with contextlib.suppress(NamespacesUnavailable):
             _ip("link", "del", self._bridge)
         # The kernel removes a namespace asynchronously, and the next test may choose the same subnet.
         until(lambda: self._tag not in _ip("-o", "link", "show"), "the interfaces are gone")

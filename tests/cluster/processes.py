@@ -57,8 +57,8 @@ def _candidate_ports() -> Iterator[int]:
     own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
     # Every second block of a thousand ports is reserved for the HTTP ports.
-    share = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]
-    return itertools.cycle(random.SystemRandom().sample(share, len(share)))
+    ports_of_process = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]
+    return itertools.cycle(random.SystemRandom().sample(ports_of_process, len(ports_of_process)))
 
 
 def _is_free(port: int) -> bool:
@@ -91,7 +91,7 @@ class Process:
         return self._popen is not None and self._popen.poll() is None
 
     @property
-    def answers(self) -> bool:
+    def is_responsive(self) -> bool:
         """Whether the process is alive and not frozen."""
         return self.alive and not self._frozen
 

@@ -9,12 +9,12 @@ import grpc
 
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.cluster.api import Node
-from tests.waiting import PATIENCE
+from tests.waiting import TIMEOUT_SCALE
 
 Message = worker_pb2.WorkerMessage
 
 # The sequence number of automatic heartbeats. The heartbeats that a test sends count from 1.
-BY_ITSELF = 0
+AUTOMATIC_SEQUENCE = 0
 
 
 class StreamEnded(AssertionError):
@@ -34,12 +34,12 @@ class RawWorker:
     def __init__(self, node: Node) -> None:
         self._outgoing: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
         self._incoming: queue.SimpleQueue[worker_pb2.ServerMessage | StreamEnded] = queue.SimpleQueue()
-        self._kept: list[worker_pb2.ServerMessage] = []
+        self._buffered: list[worker_pb2.ServerMessage] = []
         self._ended: StreamEnded | None = None
         self._sequence = 0
         # The fencing tokens of all leases received so far.
         self._tokens: list[int] = []
-        self._left = threading.Event()
+        self._closed = threading.Event()
         self._renewer: threading.Thread | None = None
         self.session = 0
         self._call = worker_pb2_grpc.WorkerServiceStub(node.channel).Connect(iter(self._outgoing.get, None))
@@ -50,7 +50,7 @@ class RawWorker:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._left.set()
+        self._closed.set()
         self._outgoing.put(None)
         self._call.cancel()
         self._reader.join()
@@ -63,14 +63,16 @@ class RawWorker:
         Their sequence number is lower than that of the test's heartbeats, so only the test can report a lease as
         missing.
         """
-        while not self._left.wait(every_s):
-            self.send(Message(heartbeat=worker_pb2.Heartbeat(sequence=BY_ITSELF, held_tokens=list(self._tokens))))
+        while not self._closed.wait(every_s):
+            self.send(
+                Message(heartbeat=worker_pb2.Heartbeat(sequence=AUTOMATIC_SEQUENCE, held_tokens=list(self._tokens)))
+            )
 
     def _read(self) -> None:
         try:
             for message in self._call:
                 kind = message.WhichOneof("message")
-                if kind == "renewed" and message.renewed.sequence == BY_ITSELF:
+                if kind == "renewed" and message.renewed.sequence == AUTOMATIC_SEQUENCE:
                     continue
                 if kind == "lease_batch":
                     self._tokens.append(message.lease_batch.token)
@@ -82,14 +84,12 @@ class RawWorker:
     def send(self, message: Message) -> None:
         self._outgoing.put(message)
 
-    def hello(
-        self, name: str, queue_name: str, session: int = 0, *, renews_by_itself: bool = True
-    ) -> worker_pb2.Welcome:
+    def hello(self, name: str, queue_name: str, session: int = 0, *, auto_renew: bool = True) -> worker_pb2.Welcome:
         """Opens a session, or joins `session`, which another stream must renew. Returns the Welcome."""
         self.send(Message(hello=worker_pb2.Hello(worker=name, session=session, queues=[queue_name])))
         welcome = self.receive("welcome").welcome
         self.session = welcome.session
-        if renews_by_itself and not session:
+        if auto_renew and not session:
             every_s = welcome.heartbeat_interval_ms / 1_000
             self._renewer = threading.Thread(target=self._renew, args=(every_s,), daemon=True)
             self._renewer.start()
@@ -134,19 +134,19 @@ class RawWorker:
 
     def receive(self, kind: str, deadline_s: float = 15.0) -> worker_pb2.ServerMessage:
         """Returns the next message of this kind. Raises StreamEnded, or AssertionError after the deadline."""
-        for position, message in enumerate(self._kept):
+        for position, message in enumerate(self._buffered):
             if message.WhichOneof("message") == kind:
-                return self._kept.pop(position)
+                return self._buffered.pop(position)
         for message in self._arriving(deadline_s):
             if message.WhichOneof("message") == kind:
                 return message
-            self._kept.append(message)
-        raise AssertionError(f"no {kind} within {deadline_s} s; came: {self._kept}")
+            self._buffered.append(message)
+        raise AssertionError(f"no {kind} within {deadline_s} s; came: {self._buffered}")
 
     def end(self, deadline_s: float) -> grpc.RpcError | None:
         """Waits for the stream to end, and returns its error. Returns None for OK, or if it is open at the deadline."""
         try:
-            self._kept.extend(self._arriving(deadline_s))
+            self._buffered.extend(self._arriving(deadline_s))
         except StreamEnded as ended:
             return ended.error
         return None
@@ -158,7 +158,7 @@ class RawWorker:
         return error
 
     def _arriving(self, deadline_s: float) -> Iterator[worker_pb2.ServerMessage]:
-        deadline = time.monotonic() + deadline_s * PATIENCE
+        deadline = time.monotonic() + deadline_s * TIMEOUT_SCALE
         while (left := deadline - time.monotonic()) > 0:
             if self._ended is not None:
                 raise self._ended

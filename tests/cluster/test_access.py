@@ -21,7 +21,7 @@ from raftsched.store.environment import Store
 from raftsched.v1 import access_pb2, event_pb2, event_pb2_grpc, job_pb2, job_pb2_grpc, worker_pb2, worker_pb2_grpc
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
-from tests.waiting import DEADLINE_S, PATIENCE, until
+from tests.waiting import DEADLINE_S, TIMEOUT_SCALE, until
 
 
 @pytest.fixture
@@ -33,12 +33,12 @@ def linked_cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.close()
 
 
-async def typed(nodes: list[str], line: str) -> Any:
+async def run_json_command(nodes: list[str], line: str) -> Any:
     return (await asyncio.to_thread(command, "--json", *line.split(), nodes=nodes)).document
 
 
 @asynccontextmanager
-async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> AsyncIterator[asyncio.Task[None]]:
+async def running_worker(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> AsyncIterator[asyncio.Task[None]]:
     worker = Worker(nodes, token=token)
 
     @worker.handler("work")
@@ -54,16 +54,16 @@ async def working(nodes: list[str], token: str, ran: list[tuple[str, int]]) -> A
         await serving
 
 
-async def grown(items: list[Any], to: int) -> None:
+async def wait_for_length(items: list[Any], to: int) -> None:
     await asyncio.to_thread(until, lambda: len(items) >= to, f"{to} executions have run")
 
 
-async def test_protection_from_switching_it_on_to_a_last_backup(
+async def test_access_control_from_enabling_it_to_recovering_a_lost_admin_token(
     linked_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, nodes = linked_cluster, list(linked_cluster.addresses.values())
     tokens = {
-        name: (await typed(nodes, f"token create {options} {name}"))["token"]
+        name: (await run_json_command(nodes, f"token create {options} {name}"))["token"]
         for name, options in {
             "ann": "--role admin",
             "api": "--role editor --namespace shop",
@@ -79,7 +79,7 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
 
     # A partitioned node authorizes reads by its stale state, refuses writes, and can still make a backup.
     cluster.links.isolate(3)
-    await typed(nodes[:2], "token revoke late")
+    await run_json_command(nodes[:2], "token revoke late")
     async with Client(nodes[2:], token=tokens["late"]) as late, grpc.aio.insecure_channel(nodes[2]) as channel:
         assert (await late.who_am_i()).caller.name == "late"
         # A raw gRPC call returns the node's error. The SDK's client would retry until its timeout.
@@ -88,8 +88,8 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await job_pb2_grpc.JobServiceStub(channel).CreateJob(create, metadata=metadata, timeout=2 * DEADLINE_S)
         assert from_rpc(caught.value).reason in ("NO_QUORUM", "OUTCOME_UNKNOWN")
-        await typed(nodes[2:], f"cluster backup --without-quorum {tmp_path / 'last.backup'}")
-        cluster.links.mend_all()
+        await run_json_command(nodes[2:], f"cluster backup --without-quorum {tmp_path / 'last.backup'}")
+        cluster.links.heal_all()
         with pytest.raises(Unauthenticated):
             await late.who_am_i(linearizable=True)
 
@@ -105,8 +105,8 @@ async def test_protection_from_switching_it_on_to_a_last_backup(
     cluster.nodes[1].start()
     monkeypatch.delenv("RAFTSCHED_TOKEN")
     monkeypatch.setenv("RAFTSCHED_TOKEN_FILE", str(tmp_path / "admin.token"))
-    await typed(nodes[:1], f"token create --role admin bob --timeout {DEADLINE_S:.0f}s")
-    listed = (await typed(nodes[:1], "token list"))["tokens"]
+    await run_json_command(nodes[:1], f"token create --role admin bob --timeout {DEADLINE_S:.0f}s")
+    listed = (await run_json_command(nodes[:1], "token list"))["tokens"]
     assert [one["name"] for one in listed] == ["ann", "api", "bob", "workers"]
     logs = "".join(path.read_text() for path in (cluster.directory / "logs").iterdir())
     assert not [name for name, token in tokens.items() if token in logs]
@@ -127,19 +127,19 @@ async def switch_on_under_load(nodes: list[str], tokens: dict[str, str]) -> None
         Client(nodes, "bank", token="", caller="old-script") as bank,
     ):
         await bank.create("work")
-        async with working(nodes, tokens["workers"], ran):
+        async with running_worker(nodes, tokens["workers"], ran):
             creating = asyncio.create_task(create(shop))
-            await grown(ran, 10)
-            await typed(nodes, "auth observe")
+            await wait_for_length(ran, 10)
+            await run_json_command(nodes, "auth observe")
             await bank.create("work")
-            await grown(ran, len(created))
-            noted = (await typed(nodes, "auth observe"))["refusals"]
+            await wait_for_length(ran, len(created))
+            noted = (await run_json_command(nodes, "auth observe"))["refusals"]
             assert [(one["caller"]["name"], one["call"]) for one in noted] == [("old-script", "CreateJob")]
-            await typed(nodes, "auth enforce")
-            await grown(ran, len(created) + 10)
+            await run_json_command(nodes, "auth enforce")
+            await wait_for_length(ran, len(created) + 10)
             stop.set()
             await creating
-            await grown(ran, len(created))
+            await wait_for_length(ran, len(created))
         assert sorted(ran) == [("shop", job) for job in created]
         ended = [(one.state, one.attempt, one.lost_leases) async for one in shop.find_executions(linearizable=True)]
         assert ended == [(ExecutionState.SUCCEEDED, 1, 0)] * len(created)
@@ -152,7 +152,7 @@ def connect(channel: grpc.aio.Channel, token: str) -> Any:
     return worker_pb2_grpc.WorkerServiceStub(channel).Connect(metadata=metadata, timeout=DEADLINE_S)
 
 
-async def answer_to(stream: Any, **hello: Any) -> Any:
+async def response_to_hello(stream: Any, **hello: Any) -> Any:
     """Sends a Hello. Returns the first response, or the status with which the stream ends."""
     try:
         await stream.write(worker_pb2.WorkerMessage(hello=worker_pb2.Hello(worker="w", **hello)))
@@ -163,17 +163,17 @@ async def answer_to(stream: Any, **hello: Any) -> Any:
 
 async def refuse_a_worker(cluster: Cluster, tokens: dict[str, str]) -> None:
     with pytest.raises(Unauthenticated):
-        async with working([cluster.addresses[1]], "wrong", []) as serving:
+        async with running_worker([cluster.addresses[1]], "wrong", []) as serving:
             await asyncio.wait([serving], timeout=DEADLINE_S)
     async with grpc.aio.insecure_channel(cluster.addresses[1]) as channel:
         # The node refuses these streams before the Hello. A write that raced with the refusal would fail with INTERNAL.
         for name in ("api", "early"):
             assert await connect(channel, tokens[name]).code() == grpc.StatusCode.PERMISSION_DENIED
         assert await connect(channel, "").code() == grpc.StatusCode.UNAUTHENTICATED
-        refusal = await answer_to(connect(channel, tokens["workers"]), queues=["shell"])
+        refusal = await response_to_hello(connect(channel, tokens["workers"]), queues=["shell"])
         assert refusal == grpc.StatusCode.PERMISSION_DENIED
-        session = (await answer_to(connect(channel, tokens["ann"]), queues=["default"])).welcome.session
-        joined = await answer_to(connect(channel, tokens["workers"]), queues=["default"], session=session)
+        session = (await response_to_hello(connect(channel, tokens["ann"]), queues=["default"])).welcome.session
+        joined = await response_to_hello(connect(channel, tokens["workers"]), queues=["default"], session=session)
         assert joined.HasField("session_lost")
 
 
@@ -196,8 +196,8 @@ async def revoke_everywhere(cluster: Cluster, nodes: list[str], token: str) -> N
 
     for stream in streams:
         await stream.read()
-    await typed(nodes, "token revoke early")
-    async with asyncio.timeout(PATIENCE):
+    await run_json_command(nodes, "token revoke early")
+    async with asyncio.timeout(TIMEOUT_SCALE):
         assert await asyncio.gather(*map(end_of, streams)) == [grpc.StatusCode.UNAUTHENTICATED] * 3
     for channel in channels:
         await channel.close()

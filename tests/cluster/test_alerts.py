@@ -47,7 +47,7 @@ def subscribe(client: SyncClient, receiver: Receiver) -> None:
     client.put_alert_channel("ops", url=receiver.url, secret=receiver.secret, cluster_alarms=True)
 
 
-def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_leaders(
+def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_each_alert_once_across_leaders(
     tmp_path: Path, receiver: Receiver
 ) -> None:
     kinds = ("QUEUE_STALLED", "SILENT", "SKIPPED")
@@ -62,23 +62,25 @@ def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_le
         cli.text("alert", "rule", "put", "quiet", "silent", "--job=report", "--threshold=2s", "--channel=ops")
         cli.text("alert", "rule", "put", "skips", "skipped", "--label=team=a", "--reason=overlap", "--channel=ops")
         assert "team=a" in cli.text("alert", "rule", "list")
-        receiver.usual_answer = 503
+        receiver.default_status = 503
         assert "HTTP 503" in cli.failure("alert", "channel", "test", "ops")[1]["message"]
 
         batches = client.watch(from_oldest=True, namespace="", types=[EventType.ALERT_RAISED, EventType.ALERT_RESOLVED])
-        told = (event for batch in islice(batches, 200) for event in batch if event.alert and event.alert.kind in kinds)
+        events = (
+            event for batch in islice(batches, 200) for event in batch if event.alert and event.alert.kind in kinds
+        )
         order = {"key": "report", "sleep_ms": 0, "failures": 0}
         client.create("record", payload=order, name="report", labels={"team": "a"}, every=timedelta(seconds=1))
-        assert [next(told).type for _ in kinds] == [EventType.ALERT_RAISED] * 3
+        assert [next(events).type for _ in kinds] == [EventType.ALERT_RAISED] * 3
         # The list works without a quorum, so it shows one node's state, which may lag behind the feed's node.
         until(lambda: "raftsched why --queue default" in cli.text("alert", "list"), "the list has the stalled queue")
         cluster.nodes[cluster.leader()].kill()
-        receiver.usual_answer = 204
+        receiver.default_status = 204
         expect(receiver, RAISED, *kinds)
 
         cluster.start_worker("worker")
         expect(receiver, CLEARED, *kinds)
-        assert next(told).type == EventType.ALERT_RESOLVED
+        assert next(events).type == EventType.ALERT_RESOLVED
         until(lambda: "DELIVERED" in cli.text("alert", "channel", "history", "ops"), "a delivery is recorded")
         lines = cli.text("events", "--job=report", "--no-follow", "--json").splitlines()
         assert [json.loads(line)["type"] for line in lines[:2]] == ["JOB_CREATED", "EXECUTION_PENDING"]
@@ -89,10 +91,10 @@ def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_le
         assert cli.document("alert", "channel", "list") == {"channels": [], "more": False}
 
 
-def test_a_certificate_about_to_expire_is_told_until_it_is_replaced(tmp_path: Path, receiver: Receiver) -> None:
-    authority = make_certificate(tmp_path / "authority", "IP:127.0.0.1", days=365)
-    own = make_certificate(tmp_path / "own", "IP:127.0.0.1", authority, days=29)
-    files = {"authority": authority / "certificate.pem", "key": own / "key.pem", "certificate": own / "certificate.pem"}
+def test_an_expiring_certificate_raises_an_alert_until_it_is_rotated(tmp_path: Path, receiver: Receiver) -> None:
+    ca = make_certificate(tmp_path / "authority", "IP:127.0.0.1", days=365)
+    own = make_certificate(tmp_path / "own", "IP:127.0.0.1", ca, days=29)
+    files = {"authority": ca / "certificate.pem", "key": own / "key.pem", "certificate": own / "certificate.pem"}
     credentials = grpc.ssl_channel_credentials(*(path.read_bytes() for path in files.values()))
     with closing(Cluster(tmp_path / "cluster", nodes=1)) as cluster:
         configure(cluster, receiver, "[tls]\n" + "".join(f'{key} = "{path}"\n' for key, path in files.items()))
@@ -101,11 +103,11 @@ def test_a_certificate_about_to_expire_is_told_until_it_is_replaced(tmp_path: Pa
             subscribe(client, receiver)
         expect(receiver, RAISED, "CERTIFICATE_EXPIRING")
         shutil.rmtree(own)
-        make_certificate(own, "IP:127.0.0.1", authority, days=90)
+        make_certificate(own, "IP:127.0.0.1", ca, days=90)
         expect(receiver, CLEARED, "CERTIFICATE_EXPIRING")
 
 
-def test_a_full_disk_is_told_although_new_work_is_refused(tmp_path: Path, receiver: Receiver) -> None:
+def test_a_full_disk_raises_an_alert_although_new_work_is_refused(tmp_path: Path, receiver: Receiver) -> None:
     require_disks()
     with closing(Disk(tmp_path / "disk", mebibytes=112)) as disk:
         machines = {1: Machine(data_dir=disk.path / "data")}

@@ -26,9 +26,9 @@ def restored(backup: Path, directory: Path) -> Cluster:
 def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start_worker("worker-1")
     ledger = start_load(cluster, seconds=60)
-    held = ledger.batch({"held": 0}, sleep_ms=600_000)[0]
+    long_job = ledger.batch({"held": 0}, sleep_ms=600_000)[0]
     wait_progress(ledger, 100)
-    executing = until(lambda: cluster.api.executions(held), "the long job was leased")[0]
+    executing = until(lambda: cluster.api.executions(long_job), "the long job was leased")[0]
     confirmed = {key: entry.job_id for key, entry in ledger.entries.items() if entry.job_id}
 
     file = tmp_path / "cluster.backup"
@@ -39,8 +39,8 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
     new = restored(file, tmp_path / "new")
     try:
         new.start()
-        told = command("cluster", "verify", "--json", nodes=new.addresses.values()).document
-        assert {node["verdict"] for node in told["nodes"]} == {"SAME"}
+        verification = command("cluster", "verify", "--json", nodes=new.addresses.values()).document
+        assert {node["verdict"] for node in verification["nodes"]} == {"SAME"}
         assert {status.cluster_id for status in new.statuses().values()} == {NEW}
 
         there = {job.id: job for job in new.api.list_jobs()}
@@ -50,8 +50,8 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
 
         # The old worker's session expires in the new cluster, and its execution is then leased again.
         new.start_worker("new-worker")
-        assert new.api.executions(held)[0].id == executing.id
-        until(lambda: is_held_by_another(new, held, executing), "what was leased is leased again")
+        assert new.api.executions(long_job)[0].id == executing.id
+        until(lambda: is_leased_again(new, long_job, executing), "what was leased is leased again")
         # Recurring jobs continue. Any node of the new cluster may dispatch them, depending on the worker's credit.
         run_before = {key: count_ended(new, confirmed[key]) for key in ("every-tick", "latest-tick")}
         until(
@@ -65,7 +65,7 @@ def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: P
     ledger.cancel_recurring()
 
 
-def test_what_one_of_three_nodes_is_left_with_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
     ledger = Ledger(cluster)
     jobs = ledger.batch({f"job {number}": 0 for number in range(20)})
     cluster.wait_equal_digests()
@@ -91,7 +91,7 @@ def test_what_one_of_three_nodes_is_left_with_becomes_a_new_cluster(cluster: Clu
         node.start()
 
 
-def is_held_by_another(cluster: Cluster, job_id: int, before: execution_pb2.Execution) -> bool:
+def is_leased_again(cluster: Cluster, job_id: int, before: execution_pb2.Execution) -> bool:
     (now,) = cluster.api.executions(job_id)
     leased = (execution_pb2.EXECUTION_STATE_LEASED, execution_pb2.EXECUTION_STATE_RUNNING)
     return now.state in leased and now.token > before.token

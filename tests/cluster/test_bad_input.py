@@ -121,8 +121,8 @@ def refused(call: Callable[[], object]) -> tuple[grpc.StatusCode, str, list[str]
 
 
 @pytest.fixture
-def nodes(calm_cluster: Cluster) -> list[Node]:
-    return calm_cluster.api.nodes
+def nodes(shared_cluster: Cluster) -> list[Node]:
+    return shared_cluster.api.nodes
 
 
 def create(nodes: list[Node], job: Job, request_id: str | None = None) -> job_pb2.CreateJobResponse:
@@ -139,20 +139,20 @@ def test_a_bad_field_of_a_job_is_named(nodes: list[Node], make: Callable[[], Job
     assert fields[0] == field or fields[0].startswith(f"{field}["), fields
 
 
-def test_one_bad_job_undoes_its_whole_batch(calm_cluster: Cluster) -> None:
+def test_one_bad_job_undoes_its_whole_batch(shared_cluster: Cluster) -> None:
     handler = f"half-written-{uuid.uuid4().hex[:8]}"
     jobs = [once(handler=handler) for _ in range(100)]
     jobs[99].priority = 99
     request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=uuid.uuid4().hex)
-    answer = refused(lambda: calm_cluster.node(1).jobs.BatchCreateJobs(request, timeout=15))
-    assert answer == (INVALID, "INVALID_FIELD", ["jobs[99].priority"])
+    refusal = refused(lambda: shared_cluster.node(1).jobs.BatchCreateJobs(request, timeout=15))
+    assert refusal == (INVALID, "INVALID_FIELD", ["jobs[99].priority"])
     with pytest.raises(grpc.RpcError) as error:
-        calm_cluster.api.list_jobs(handler=handler)
+        shared_cluster.api.list_jobs(handler=handler)
     assert error_of(error.value)[1] == "UNKNOWN_NAME", "a job of the batch was registered"
 
 
 @pytest.mark.parametrize("count", [0, 10_001])
-def test_batches_have_a_size(nodes: list[Node], count: int) -> None:
+def test_an_empty_or_oversized_batch_is_refused(nodes: list[Node], count: int) -> None:
     request = job_pb2.BatchCreateJobsRequest(jobs=[once()] * count)
     assert refused(lambda: nodes[0].jobs.BatchCreateJobs(request, timeout=30)) == (INVALID, "INVALID_FIELD", ["jobs"])
 
@@ -163,23 +163,23 @@ def test_a_bad_request_id_is_named(nodes: list[Node], key: str) -> None:
 
 
 def test_a_request_without_a_job_is_refused(nodes: list[Node]) -> None:
-    answer = refused(lambda: nodes[0].jobs.CreateJob(job_pb2.CreateJobRequest(), timeout=10))
-    assert answer == (INVALID, "INVALID_FIELD", ["job"])
+    refusal = refused(lambda: nodes[0].jobs.CreateJob(job_pb2.CreateJobRequest(), timeout=10))
+    assert refusal == (INVALID, "INVALID_FIELD", ["job"])
 
 
-def test_names_of_the_greatest_length_in_bytes_are_kept_apart(calm_cluster: Cluster) -> None:
+def test_names_of_the_greatest_length_in_bytes_do_not_collide(shared_cluster: Cluster) -> None:
     namespace = f"{uuid.uuid4().hex}{'n' * 31}"
     names = [("\U0001f600" * 199) + last for last in "\U0001f600\U0001f601"]
-    ids = [calm_cluster.api.create(once(namespace=namespace, name=name)).job.id for name in names]
+    ids = [shared_cluster.api.create(once(namespace=namespace, name=name)).job.id for name in names]
     for name, job_id in zip(names, ids, strict=True):
         request = job_pb2.GetJobRequest(name=job_pb2.JobName(namespace=namespace, name=name))
         request.read.linearizable = True
-        assert calm_cluster.node(1).jobs.GetJob(request, timeout=10).job.id == job_id
+        assert shared_cluster.node(1).jobs.GetJob(request, timeout=10).job.id == job_id
 
 
-def test_a_run_at_in_the_past_means_now(calm_cluster: Cluster) -> None:
+def test_a_run_at_in_the_past_means_now(shared_cluster: Cluster) -> None:
     job = Job(handler="late", queue=f"q-{uuid.uuid4().hex[:8]}", run_at=timestamp(1))
-    created = calm_cluster.api.create(job).job
+    created = shared_cluster.api.create(job).job
     assert created.state in (job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_ACTIVE)
 
 
@@ -201,8 +201,8 @@ def test_an_unknown_state_in_a_filter_is_refused(nodes: list[Node]) -> None:
 @pytest.mark.parametrize("name", ["queue", "handler"])
 def test_a_queue_or_handler_that_no_job_ever_had_is_not_found(nodes: list[Node], name: str) -> None:
     request = job_pb2.ListJobsRequest(filter=job_pb2.JobFilter(**{name: "nobody"}))
-    answer = refused(lambda: nodes[0].jobs.ListJobs(request, timeout=10))
-    assert answer == (grpc.StatusCode.NOT_FOUND, "UNKNOWN_NAME", [f"filter.{name}"])
+    refusal = refused(lambda: nodes[0].jobs.ListJobs(request, timeout=10))
+    assert refusal == (grpc.StatusCode.NOT_FOUND, "UNKNOWN_NAME", [f"filter.{name}"])
 
 
 @pytest.mark.parametrize("token", ["x", "AAAA", "ü", "A" * 100_000, "=" * 10, "\x00"])
@@ -218,9 +218,9 @@ def test_broken_page_tokens_are_refused_by_every_list(nodes: list[Node], token: 
         assert refused(call) == (INVALID, "INVALID_FIELD", ["page_token"])
 
 
-def test_a_page_token_of_another_list_is_refused(calm_cluster: Cluster) -> None:
-    calm_cluster.api.create_batch([once() for _ in range(3)])
-    jobs = calm_cluster.node(1).jobs
+def test_a_page_token_of_another_list_is_refused(shared_cluster: Cluster) -> None:
+    shared_cluster.api.create_batch([once() for _ in range(3)])
+    jobs = shared_cluster.node(1).jobs
     token = jobs.ListJobs(job_pb2.ListJobsRequest(page_size=1), timeout=10).next_page_token
     assert token
     request = job_pb2.ListJobsRequest(filter=job_pb2.JobFilter(handler="other"), page_size=1, page_token=token)
@@ -232,7 +232,7 @@ def test_page_sizes_have_a_limit(nodes: list[Node]) -> None:
     assert refused(lambda: nodes[2].jobs.ListJobs(request, timeout=10)) == (INVALID, "INVALID_FIELD", ["page_size"])
 
 
-def test_what_does_not_exist_is_not_found(nodes: list[Node]) -> None:
+def test_unknown_job_and_execution_ids_are_not_found(nodes: list[Node]) -> None:
     nowhere = 1 << 63
     not_found = grpc.StatusCode.NOT_FOUND
     get = job_pb2.GetJobRequest(id=nowhere)
@@ -240,19 +240,19 @@ def test_what_does_not_exist_is_not_found(nodes: list[Node]) -> None:
     cancel = job_pb2.CancelJobRequest(id=nowhere)
     assert refused(lambda: nodes[1].jobs.CancelJob(cancel, timeout=10))[:2] == (not_found, "JOB_NOT_FOUND")
     execution = execution_pb2.GetExecutionRequest(id=nowhere)
-    answer = refused(lambda: nodes[2].executions.GetExecution(execution, timeout=10))
-    assert answer[:2] == (not_found, "EXECUTION_NOT_FOUND")
+    refusal = refused(lambda: nodes[2].executions.GetExecution(execution, timeout=10))
+    assert refusal[:2] == (not_found, "EXECUTION_NOT_FOUND")
     replay = execution_pb2.ReplayDeadLettersRequest(execution_ids=[nowhere])
-    answer = refused(lambda: nodes[0].executions.ReplayDeadLetters(replay, timeout=10))
-    assert answer[0] in (not_found, grpc.StatusCode.FAILED_PRECONDITION)
+    refusal = refused(lambda: nodes[0].executions.ReplayDeadLetters(replay, timeout=10))
+    assert refusal[0] in (not_found, grpc.StatusCode.FAILED_PRECONDITION)
 
 
-def test_bytes_that_are_no_message_do_no_harm(calm_cluster: Cluster) -> None:
-    for number in calm_cluster.nodes:
-        call = calm_cluster.node(number).channel.unary_unary("/raftsched.v1.JobService/CreateJob")
+def test_undecodable_requests_and_unknown_methods_are_refused(shared_cluster: Cluster) -> None:
+    for number in shared_cluster.nodes:
+        call = shared_cluster.node(number).channel.unary_unary("/raftsched.v1.JobService/CreateJob")
         with pytest.raises(grpc.RpcError):
             call(b"\xff" * 1_000, timeout=10)
-        call = calm_cluster.node(number).channel.unary_unary("/raftsched.v1.JobService/NoSuchMethod")
+        call = shared_cluster.node(number).channel.unary_unary("/raftsched.v1.JobService/NoSuchMethod")
         with pytest.raises(grpc.RpcError) as error:
             call(b"", timeout=10)
         assert error.value.code() is grpc.StatusCode.UNIMPLEMENTED

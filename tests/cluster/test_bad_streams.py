@@ -21,13 +21,13 @@ QUEUE = "bad-streams"
 
 
 @pytest.fixture
-def stream(calm_cluster: Cluster) -> Iterator[RawWorker]:
+def stream(shared_cluster: Cluster) -> Iterator[RawWorker]:
     """A new worker stream to node 2, on which no Hello has been sent."""
-    with RawWorker(calm_cluster.node(2)) as worker:
+    with RawWorker(shared_cluster.node(2)) as worker:
         yield worker
 
 
-def require_still_of_use(cluster: Cluster) -> None:
+def require_serves_workers(cluster: Cluster) -> None:
     with RawWorker(cluster.node(2)) as worker:
         worker.hello("good", QUEUE)
         worker.heartbeat()
@@ -52,14 +52,14 @@ BAD_FIRST_MESSAGES: list[tuple[str, Message, str]] = [
     ("message", "field"), [case[1:] for case in BAD_FIRST_MESSAGES], ids=[case[0] for case in BAD_FIRST_MESSAGES]
 )
 def test_a_bad_first_message_ends_the_stream_with_its_field(
-    calm_cluster: Cluster, stream: RawWorker, message: Message, field: str
+    shared_cluster: Cluster, stream: RawWorker, message: Message, field: str
 ) -> None:
     stream.send(message)
     code, reason, fields = error_of(stream.refusal())
     assert code is INVALID
     assert reason in {"PROTOCOL_VIOLATION", "INVALID_FIELD"}
     assert [name.split("[")[0] for name in fields] == [field]
-    require_still_of_use(calm_cluster)
+    require_serves_workers(shared_cluster)
 
 
 def completed(**columns: list[int]) -> Message:
@@ -92,17 +92,17 @@ BAD_MESSAGES: list[tuple[str, Message, str]] = [
     ("message", "field"), [case[1:] for case in BAD_MESSAGES], ids=[case[0] for case in BAD_MESSAGES]
 )
 def test_a_message_the_protocol_does_not_allow_ends_the_stream_with_its_field(
-    calm_cluster: Cluster, stream: RawWorker, message: Message, field: str
+    shared_cluster: Cluster, stream: RawWorker, message: Message, field: str
 ) -> None:
     stream.hello("bad", QUEUE)
     stream.send(message)
     code, _, fields = error_of(stream.refusal())
     assert code is INVALID
     assert fields == [field]
-    require_still_of_use(calm_cluster)
+    require_serves_workers(shared_cluster)
 
 
-def test_a_session_nobody_opened_is_lost_at_once(stream: RawWorker) -> None:
+def test_joining_an_unknown_session_gives_session_lost(stream: RawWorker) -> None:
     stream.send(Message(hello=worker_pb2.Hello(worker="w", session=1 << 50, queues=[QUEUE])))
     assert stream.receive("session_lost").session_lost.reason
 
@@ -123,12 +123,12 @@ def test_messages_without_meaning_do_nothing(stream: RawWorker, message: Message
     stream.heartbeat()
 
 
-def test_bytes_that_are_no_message_end_the_stream(calm_cluster: Cluster) -> None:
-    connect = calm_cluster.node(2).channel.stream_stream("/raftsched.v1.WorkerService/Connect")
+def test_an_undecodable_message_ends_the_stream(shared_cluster: Cluster) -> None:
+    connect = shared_cluster.node(2).channel.stream_stream("/raftsched.v1.WorkerService/Connect")
     call = connect(iter([b"\xff" * 100]), timeout=15)
     with pytest.raises(grpc.RpcError):
         list(call)
-    require_still_of_use(calm_cluster)
+    require_serves_workers(shared_cluster)
 
 
 FLOODS: list[tuple[str, Callable[[int], Message]]] = [
@@ -148,23 +148,23 @@ FLOODS: list[tuple[str, Callable[[int], Message]]] = [
 
 @pytest.mark.parametrize("make", [flood[1] for flood in FLOODS], ids=[flood[0] for flood in FLOODS])
 def test_a_stream_that_floods_is_slowed_or_ended_and_the_node_serves_the_others(
-    calm_cluster: Cluster, stream: RawWorker, make: Callable[[int], Message]
+    shared_cluster: Cluster, stream: RawWorker, make: Callable[[int], Message]
 ) -> None:
     stream.hello("flood", QUEUE)
     for number in range(1, 20_001):
         stream.send(make(number))
     # Another worker is served while the flood is still in flight.
-    require_still_of_use(calm_cluster)
+    require_serves_workers(shared_cluster)
     # The node may read the whole flood slowly. If it ends the stream instead, the reason must be OVERLOADED.
     error = stream.end(5.0)
     if error is not None:
         assert error_of(error)[:2] == (EXHAUSTED, "OVERLOADED")
-    until(lambda: calm_cluster.node(2).status() is not None, "the node answers")
-    require_still_of_use(calm_cluster)
+    until(lambda: shared_cluster.node(2).status() is not None, "the node answers")
+    require_serves_workers(shared_cluster)
 
 
-def test_many_streams_that_never_say_hello_do_not_keep_others_out(calm_cluster: Cluster) -> None:
-    silent = [RawWorker(calm_cluster.node(2)) for _ in range(200)]
-    require_still_of_use(calm_cluster)
+def test_many_streams_that_never_say_hello_do_not_keep_others_out(shared_cluster: Cluster) -> None:
+    silent = [RawWorker(shared_cluster.node(2)) for _ in range(200)]
+    require_serves_workers(shared_cluster)
     for worker in silent:
         worker.__exit__()

@@ -42,8 +42,8 @@ def flip(file: Path, positions: Sequence[int], bit: int = 0) -> None:
 
 def verify(cluster: Cluster, exit_code: int | None = 0) -> dict[int, dict[str, Any]]:
     """Runs `cluster verify`, and returns its result for each node id."""
-    told = command("cluster", "verify", "--json", nodes=cluster.addresses.values(), exit_code=exit_code)
-    return {node["id"]: node for node in told.document["nodes"]}
+    result = command("cluster", "verify", "--json", nodes=cluster.addresses.values(), exit_code=exit_code)
+    return {node["id"]: node for node in result.document["nodes"]}
 
 
 def start_or_stop(cluster: Cluster, number: int) -> bool:
@@ -75,27 +75,27 @@ def repair(cluster: Cluster, number: int) -> None:
 def filled(cluster: Cluster) -> Cluster:
     """A cluster with 1,000 future jobs, so that its log and state files have many pages."""
     ledger = Ledger(cluster)
-    for turn in range(4):
-        ledger.batch({f"later-{turn}-{index}": now_ms() + LATER_MS for index in range(250)})
-    cluster.write_states()
+    for round_number in range(4):
+        ledger.batch({f"later-{round_number}-{index}": now_ms() + LATER_MS for index in range(250)})
+    cluster.commit_states()
     return cluster
 
 
 def test_flipped_bits_are_found_or_do_nothing_and_are_repaired_by_one_command(filled: Cluster) -> None:
-    chance = random.Random(11)
+    rng = random.Random(11)
     state, log = (filled.data_dir(VICTIM) / name / "data.mdb" for name in ("state", "log"))
     outcomes = []
-    for turn in range(6):
+    for round_number in range(6):
         filled.nodes[VICTIM].kill()
-        if turn == 0:
+        if round_number == 0:
             file, positions = state, positions_of(state, b"later-2-77")
-        elif turn == 1:
+        elif round_number == 1:
             file, positions = log, positions_of(log, b"later-2-77")
         else:
-            file = state if turn % 3 else log
-            page = chance.randrange(2, file.stat().st_size // PAGE) * PAGE
-            positions = [page + chance.randrange(PAGE if turn % 2 else 64)]
-        flip(file, positions, chance.randrange(8))
+            file = state if round_number % 3 else log
+            page = rng.randrange(2, file.stat().st_size // PAGE) * PAGE
+            positions = [page + rng.randrange(PAGE if round_number % 2 else 64)]
+        flip(file, positions, rng.randrange(8))
         if start_or_stop(filled, VICTIM):
             verdicts = verify(filled, exit_code=None)
             assert [verdicts[number]["verdict"] for number in (1, 3)] == ["SAME", "SAME"]
@@ -116,11 +116,11 @@ def test_flipped_bits_are_found_or_do_nothing_and_are_repaired_by_one_command(fi
     assert {verdict["verdict"] for verdict in verify(filled).values()} == {"SAME"}
 
 
-def test_damage_under_a_running_node_is_found_while_the_others_go_on(cluster: Cluster) -> None:
+def test_corruption_in_a_running_node_is_found_while_the_others_keep_serving(cluster: Cluster) -> None:
     cluster.start_worker("worker-1")
     ledger = Ledger(cluster)
     ledger.batch({f"later-{index}": now_ms() + LATER_MS for index in range(300)})
-    cluster.write_states()
+    cluster.commit_states()
     victim = next(number for number in cluster.nodes if number != cluster.leader())
     state = cluster.data_dir(victim) / "state" / "data.mdb"
     # LMDB memory-maps the file, so the running node sees the flipped bits at once.
@@ -128,7 +128,9 @@ def test_damage_under_a_running_node_is_found_while_the_others_go_on(cluster: Cl
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(100)})
 
     verdicts = verify(cluster, exit_code=1)
-    assert {number for number, told in verdicts.items() if told["verdict"] == "SAME"} == set(cluster.nodes) - {victim}
+    assert {number for number, result in verdicts.items() if result["verdict"] == "SAME"} == set(cluster.nodes) - {
+        victim
+    }
     assert verdicts[victim]["verdict"] == "DIFFERS"
     assert str(state) in verdicts[victim]["problem"]
     assert f"raftsched repair --data {cluster.data_dir(victim)}" in cluster.nodes[victim].tail()
@@ -138,7 +140,7 @@ def test_damage_under_a_running_node_is_found_while_the_others_go_on(cluster: Cl
     assert not start_or_stop(cluster, victim), "it would tell others what it has"
 
     repair(cluster, victim)
-    assert {told["verdict"] for told in verify(cluster).values()} == {"SAME"}
+    assert {result["verdict"] for result in verify(cluster).values()} == {"SAME"}
     # The jobs that are due in an hour are left out of the final check.
     for key in [key for key in ledger.entries if key.startswith("later")]:
         del ledger.entries[key]

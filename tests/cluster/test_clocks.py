@@ -13,15 +13,15 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish, start_load, wait_progress
-from tests.waiting import PATIENCE, let_last, until
+from tests.waiting import TIMEOUT_SCALE, sleep_while, until
 
 HOUR_S = 3_600
 # This exceeds the session TTL, so leases would expire if their expiry depended on the clock that jumped.
 JUMP_LASTS_S = 4.0
 # The time until every node has learnt that a clock is correct again. Two wrong clocks at once would be a majority.
-HEARD_S = 1.5
+PROPAGATION_S = 1.5
 # The normal gap between runs is two seconds. This bound allows for an election and a busy machine.
-LONGEST_SILENCE_MS = 8_000
+LONGEST_GAP_MS = 8_000
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def cluster(tmp_path: Path, clocks: dict[str, Clock]) -> Iterator[Cluster]:
         cluster.close()
 
 
-def longest_silence_ms(ledger: Ledger) -> int:
+def longest_gap_ms(ledger: Ledger) -> int:
     """Returns the longest gap between two starts of the job that recurs every two seconds."""
     starts = sorted(run.started_ms for run in ledger.cluster.runs() if run.key == "every-tick")
     return max(later - earlier for earlier, later in pairwise(starts))
@@ -56,37 +56,37 @@ def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: di
     wait_progress(ledger, 30)
 
     leader = cluster.leader()
-    clocks[f"node-{leader}"].set_off(jump_s)
+    clocks[f"node-{leader}"].set_offset(jump_s)
     # The leader steps down, because its wrong clock would otherwise become the replicated clock.
     until(lambda: cluster.leader() != leader, "another node leads")
-    let_last("the old leader's clock is off", JUMP_LASTS_S)
+    sleep_while("the old leader's clock is off", JUMP_LASTS_S)
     wait_progress(ledger, 5)
-    clocks[f"node-{leader}"].set_off(0)
-    let_last("all clocks are right", HEARD_S)
+    clocks[f"node-{leader}"].set_offset(0)
+    sleep_while("all clocks are right", PROPAGATION_S)
 
     follower = next(number for number in cluster.nodes if number not in (leader, cluster.leader()))
-    clocks[f"node-{follower}"].set_off(jump_s)
-    let_last("a follower's clock is off", JUMP_LASTS_S)
+    clocks[f"node-{follower}"].set_offset(jump_s)
+    sleep_while("a follower's clock is off", JUMP_LASTS_S)
     wait_progress(ledger, 5)
-    clocks[f"node-{follower}"].set_off(0)
+    clocks[f"node-{follower}"].set_offset(0)
 
-    clocks["worker-1"].set_off(jump_s)
-    let_last("a worker's clock is off", JUMP_LASTS_S)
+    clocks["worker-1"].set_offset(jump_s)
+    sleep_while("a worker's clock is off", JUMP_LASTS_S)
     wait_progress(ledger, 5)
-    clocks["worker-1"].set_off(0)
+    clocks["worker-1"].set_offset(0)
 
     cluster.wait_serving()
     report = finish(ledger)
     # No lease ended because of a clock.
     assert report.extra_runs == 0
-    assert longest_silence_ms(ledger) < LONGEST_SILENCE_MS * PATIENCE
+    assert longest_gap_ms(ledger) < LONGEST_GAP_MS * TIMEOUT_SCALE
 
 
 @pytest.mark.soak
-def test_jobs_go_on_when_all_clocks_were_a_year_ahead(cluster: Cluster, clocks: dict[str, Clock]) -> None:
-    def set_all_off(seconds: int) -> None:
+def test_schedules_resume_after_all_clocks_were_a_year_ahead(cluster: Cluster, clocks: dict[str, Clock]) -> None:
+    def set_all_offsets(seconds: int) -> None:
         for clock in clocks.values():
-            clock.set_off(seconds)
+            clock.set_offset(seconds)
 
     with SyncClient([*cluster.addresses.values()]) as client:
         tomorrow = datetime.now(UTC) + timedelta(days=1)
@@ -96,12 +96,12 @@ def test_jobs_go_on_when_all_clocks_were_a_year_ahead(cluster: Cluster, clocks: 
             return newest is not None and (newest.scheduled_for > tomorrow) == is_ahead
 
         jobs = [client.create("h", every=timedelta(seconds=1), overlap="ALLOW").id]
-        set_all_off(365 * 24 * HOUR_S)
+        set_all_offsets(365 * 24 * HOUR_S)
         until(lambda: has_ticked(jobs[0], is_ahead=True), "the cluster follows the wrong clocks")
-        let_last("every node hears of the others' clocks", 2 * HEARD_S)
+        sleep_while("every node hears of the others' clocks", 2 * PROPAGATION_S)
         jobs.append(client.create("h", cron="* * * * * *", overlap="ALLOW").id)
         until(lambda: has_ticked(jobs[1], is_ahead=True), "the cron job runs by the wrong clocks")
-        set_all_off(0)
+        set_all_offsets(0)
         later = client.create("h", run_at=tomorrow)
         until(lambda: all(has_ticked(job, is_ahead=False) for job in jobs), "both schedules go on")
         assert client.get(later.id).state is JobState.SCHEDULED

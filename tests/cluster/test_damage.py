@@ -29,8 +29,8 @@ def overwrite(file: Path) -> None:
 
 @pytest.mark.parametrize("damage", [cut_in_half, overwrite], ids=["cut in half", "overwritten"])
 @pytest.mark.parametrize("environment", ["log", "state"])
-def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
-    cluster: Cluster, environment: str, damage: Callable[[Path], None]
+def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(
+    cluster: Cluster, environment: str, corrupt: Callable[[Path], None]
 ) -> None:
     cluster.start_worker("worker-1")
     ledger = Ledger(cluster)
@@ -38,12 +38,12 @@ def test_a_node_with_damaged_files_stops_and_is_rebuilt_from_the_others(
     cluster.wait_drained()
     # Until the jobs are committed, the second half of the state file may have only free pages. Losing those is
     # harmless.
-    cluster.write_states()
+    cluster.commit_states()
     leader = cluster.leader()
     victim = next(number for number in cluster.nodes if number != leader)
     cluster.nodes[victim].kill()
     (directory,) = [directory for directory in environments(cluster.data_dir(victim)) if directory.name == environment]
-    damage(directory / "data.mdb")
+    corrupt(directory / "data.mdb")
 
     node = cluster.nodes[victim]
     node.start()

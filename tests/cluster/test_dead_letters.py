@@ -27,10 +27,10 @@ def dead_letters(cluster: Cluster, namespace: str) -> list[execution_pb2.DeadLet
     return list(cluster.api.call(lambda n: n.executions.ListDeadLetters(request, timeout=10)).dead_letters)
 
 
-def test_attempts_that_ran_out_end_among_the_dead_letters_and_a_replay_runs_once(calm_cluster: Cluster) -> None:
+def test_attempts_that_ran_out_end_among_the_dead_letters_and_a_replay_runs_once(shared_cluster: Cluster) -> None:
     job = failing_job(max_attempts=3)
-    job_id = calm_cluster.api.create(job).job.id
-    with RawWorker(calm_cluster.node(1)) as worker:
+    job_id = shared_cluster.api.create(job).job.id
+    with RawWorker(shared_cluster.node(1)) as worker:
         worker.hello("failing", job.queue)
         worker.credit(10)
         tokens = []
@@ -40,40 +40,40 @@ def test_attempts_that_ran_out_end_among_the_dead_letters_and_a_replay_runs_once
             assert not worker.fail(lease.token, lease.execution_ids[0], f"attempt {attempt} failed").stale_execution_ids
             tokens.append(lease.token)
         assert tokens == sorted(set(tokens))
-        (letter,) = dead_letters(calm_cluster, job.namespace)
-        assert (letter.execution.job_id, letter.execution.attempt) == (job_id, 3)
-        assert letter.execution.error == "attempt 3 failed"
+        (dead_letter,) = dead_letters(shared_cluster, job.namespace)
+        assert (dead_letter.execution.job_id, dead_letter.execution.attempt) == (job_id, 3)
+        assert dead_letter.execution.error == "attempt 3 failed"
 
         # The replay is requested on every node at once, with different request ids.
         replays = [
             node.executions.ReplayDeadLetters.future(
                 execution_pb2.ReplayDeadLettersRequest(
-                    execution_ids=[letter.execution.id], request_id=uuid.uuid4().hex
+                    execution_ids=[dead_letter.execution.id], request_id=uuid.uuid4().hex
                 ),
                 timeout=15,
             )
-            for node in calm_cluster.api.nodes
+            for node in shared_cluster.api.nodes
         ]
         (replayed,) = {tuple(replay.result().new_execution_ids) for replay in replays}
         lease = worker.lease()
         assert tuple(lease.execution_ids) == replayed
         assert not worker.ack(lease.token, *lease.execution_ids).stale_execution_ids
 
-    executions = calm_cluster.api.executions(job_id)
+    executions = shared_cluster.api.executions(job_id)
     assert [execution.state for execution in executions] == [
         execution_pb2.EXECUTION_STATE_DEAD_LETTER,
         execution_pb2.EXECUTION_STATE_SUCCEEDED,
     ]
     assert (executions[0].replayed_as,) == replayed
     assert executions[0].scheduled_for == executions[1].scheduled_for
-    assert not dead_letters(calm_cluster, job.namespace)
+    assert not dead_letters(shared_cluster, job.namespace)
 
 
-def test_only_dead_letters_can_be_replayed(calm_cluster: Cluster) -> None:
+def test_only_dead_letters_can_be_replayed(shared_cluster: Cluster) -> None:
     job = failing_job(max_attempts=1)
-    job_id = calm_cluster.api.create(job).job.id
-    (execution,) = until(lambda: calm_cluster.api.executions(job_id), "it has fired")
+    job_id = shared_cluster.api.create(job).job.id
+    (execution,) = until(lambda: shared_cluster.api.executions(job_id), "it has fired")
     request = execution_pb2.ReplayDeadLettersRequest(execution_ids=[execution.id])
     with pytest.raises(grpc.RpcError) as refused:
-        calm_cluster.node(1).executions.ReplayDeadLetters(request, timeout=10)
+        shared_cluster.node(1).executions.ReplayDeadLetters(request, timeout=10)
     assert error_of(refused.value)[:2] == (grpc.StatusCode.FAILED_PRECONDITION, "NOT_DEAD_LETTER")

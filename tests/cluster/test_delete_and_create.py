@@ -15,10 +15,10 @@ NAMES = 5
 ROUNDS = 200
 
 
-def test_jobs_are_deleted_and_created_again_under_their_names_a_thousand_times(calm_cluster: Cluster) -> None:
+def test_jobs_are_deleted_and_created_again_under_their_names_a_thousand_times(shared_cluster: Cluster) -> None:
     names = [f"again-{uuid.uuid4().hex[:8]}" for _ in range(NAMES)]
     with ThreadPoolExecutor(NAMES) as pool:
-        for done in [pool.submit(delete_and_create, calm_cluster, name) for name in names]:
+        for done in [pool.submit(delete_and_create, shared_cluster, name) for name in names]:
             done.result()
 
 

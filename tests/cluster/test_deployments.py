@@ -98,7 +98,7 @@ def test_a_worker_of_the_first_release_uses_up_no_attempt_either(cluster: Cluste
 
 @pytest.mark.soak
 @pytest.mark.parametrize("cluster", [2_000], indirect=True)
-def test_jobs_that_kill_their_workers_die_alone(cluster: Cluster, client: SyncClient) -> None:
+def test_only_the_jobs_that_kill_their_workers_become_dead_letters(cluster: Cluster, client: SyncClient) -> None:
     workers = [start(cluster, name, "work") for name in ("one", "two")]
     payloads = [payload for death in (b"killed", b"exit", b"segfault", b"gil") for payload in (death, *[b""] * 50)]
     jobs = client.create_many([once("work", payload) for payload in payloads])

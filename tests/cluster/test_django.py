@@ -19,7 +19,7 @@ from tests.waiting import DEADLINE_S, until
 ONCE = RetryPolicy(max_attempts=1)
 DATABASE = "django_worker"
 # Ten handler threads, ten concurrent coroutines, the outbox relay and one handler process each have a connection.
-MOST_CONNECTIONS = 10 + 10 + 1 + 1
+MAX_CONNECTIONS = 10 + 10 + 1 + 1
 
 
 @dataclass
@@ -70,7 +70,7 @@ def test_300_jobs_leave_connections_free_for_others(shop: Shop) -> None:
     job_ids = shop.send("work", 270, 0.05) + shop.send("work-on-loop", 30, 0.05)
     seen = []
     until(lambda: seen.append(shop.connections()) or shop.have_succeeded(job_ids), "all jobs succeed", every_s=0.2)
-    assert 5 <= max(seen) <= MOST_CONNECTIONS
+    assert 5 <= max(seen) <= MAX_CONNECTIONS
     until(lambda: shop.connections() <= 10 + 1, "only threads that may and the relay keep connections")
 
 
@@ -89,13 +89,13 @@ def test_a_restart_of_the_database_makes_no_dead_letter(shop: Shop) -> None:
     try:
         refused = shop.send("work", 10, 0) + shop.send("work-on-loop", 3, 0)
 
-        def is_put_off_twice(job_id: int) -> bool:
+        def was_snoozed_twice(job_id: int) -> bool:
             execution_id = shop.client.get(job_id).last_execution_id
             attempts = shop.client.get_execution(execution_id).attempts if execution_id else ()
             assert not [attempt.error for attempt in attempts if attempt.outcome is AttemptOutcome.FAILED]
             return sum(attempt.outcome is AttemptOutcome.SNOOZED for attempt in attempts) >= 2
 
-        until(lambda: all(map(is_put_off_twice, cut_off + refused)), "the jobs wait for the database", every_s=0.2)
+        until(lambda: all(map(was_snoozed_twice, cut_off + refused)), "the jobs wait for the database", every_s=0.2)
     finally:
         shop.postgres.start()
         with shop.postgres.connect(DATABASE) as blocker:

@@ -46,7 +46,7 @@ def rejoins(cluster: Cluster) -> None:
     assert '"jobs": 1' in command("--json", "cluster", "status", nodes=[cluster.addresses[1]]).output
 
 
-def test_it_waits_for_members_that_are_late(grown: Cluster) -> None:
+def test_an_emptied_first_node_waits_for_slow_members_instead_of_bootstrapping(grown: Cluster) -> None:
     for number in (2, 3):
         grown.nodes[number].start()
     grown.wait_serving([2, 3])
@@ -59,7 +59,7 @@ def test_it_waits_for_members_that_are_late(grown: Cluster) -> None:
     rejoins(grown)
 
 
-def test_it_stops_if_it_has_founded_a_cluster_and_never_founds_one_if_told_so(grown: Cluster) -> None:
+def test_a_node_that_bootstrapped_a_second_cluster_stops_and_no_new_cluster_prevents_that(grown: Cluster) -> None:
     first = grown.nodes[1]
     first.command.append("--new-cluster")
     first.start()

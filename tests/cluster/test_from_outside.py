@@ -12,8 +12,10 @@ from tests.cluster.harness import Cluster
 from tests.waiting import until
 
 
-def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_cluster: Cluster, tmp_path: Path) -> None:
-    backup = CliRunner().invoke(main, ["cluster", "backup", "-", "--node", calm_cluster.addresses[1]])
+def test_a_piped_backup_is_restored_only_if_complete_and_under_a_new_cluster_id(
+    shared_cluster: Cluster, tmp_path: Path
+) -> None:
+    backup = CliRunner().invoke(main, ["cluster", "backup", "-", "--node", shared_cluster.addresses[1]])
     assert (backup.exit_code, "as of entry" in backup.stderr) == (0, True)
 
     def restore(content: bytes, cluster_id: str) -> Result:
@@ -26,8 +28,8 @@ def test_a_piped_backup_is_restored_only_whole_and_into_another_cluster(calm_clu
     assert (tmp_path / "state" / "data.mdb").exists()
 
 
-def test_each_node_learns_the_results_of_all_others_which_a_forwarded_port_needs(calm_cluster: Cluster) -> None:
-    command("cluster", "verify", nodes=calm_cluster.addresses.values())
-    for address in calm_cluster.addresses.values():
+def test_any_single_node_reports_the_verification_results_of_all_nodes(shared_cluster: Cluster) -> None:
+    command("cluster", "verify", nodes=shared_cluster.addresses.values())
+    for address in shared_cluster.addresses.values():
         with cluster_stub(address, None) as stub:
             until(lambda: stub.GetVerification(GetVerificationRequest()).same == [1, 2, 3], "all results are there")

@@ -17,7 +17,7 @@ from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
-from tests.waiting import DEADLINE_S, PATIENCE, until
+from tests.waiting import DEADLINE_S, TIMEOUT_SCALE, until
 
 DISK_MEBIBYTES = 112
 QUEUE = "registered"
@@ -74,7 +74,7 @@ def refusal_by(cluster: Cluster, number: int, request: job_pb2.CreateJobRequest)
 
 
 def delete(cluster: Cluster, job: int) -> None:
-    cluster.api.call(lambda node: node.jobs.DeleteJob(job_pb2.DeleteJobRequest(id=job), timeout=10 * PATIENCE))
+    cluster.api.call(lambda node: node.jobs.DeleteJob(job_pb2.DeleteJobRequest(id=job), timeout=10 * TIMEOUT_SCALE))
 
 
 def alarms(cluster: Cluster) -> list[set[int]]:
@@ -92,8 +92,8 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
         cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)
     reasons = (refusal_by(cluster, number, one_more()) for number in itertools.cycle((1, 2, 3)))
     assert next(filter(None, reasons)) == "DISKS_NEARLY_FULL"
-    told = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
-    until(lambda: all(told <= kinds for kinds in alarms(cluster)), "all nodes know of it")
+    expected = {cluster_pb2.ALARM_KIND_DISK, cluster_pb2.ALARM_KIND_NO_NEW_WORK}
+    until(lambda: all(expected <= kinds for kinds in alarms(cluster)), "all nodes know of it")
     assert [refusal_by(cluster, number, one_more()) for number in (1, 2, 3)] == ["DISKS_NEARLY_FULL"] * 3
 
     assert cluster.api.create(accepted.job, accepted.request_id).existed
@@ -123,7 +123,7 @@ def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs
     for number in cluster.nodes:
         # A linearizable read waits until the jobs are in that node's file.
         cluster.node(number).jobs.GetJob(
-            job_pb2.GetJobRequest(id=small[-1], read={"linearizable": True}), timeout=10 * PATIENCE
+            job_pb2.GetJobRequest(id=small[-1], read={"linearizable": True}), timeout=10 * TIMEOUT_SCALE
         )
     for disk in disks:
         disk.fill()
@@ -133,7 +133,7 @@ def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs
         request = job_pb2.UpdateJobRequest(job=job_pb2.Job(id=small.pop(), payload=BATCH_PAYLOAD))
         request.update_mask.paths.append("payload")
         with suppress(grpc.RpcError):
-            cluster.node(1).jobs.UpdateJob(request, timeout=PATIENCE)
+            cluster.node(1).jobs.UpdateJob(request, timeout=TIMEOUT_SCALE)
         return [number for number, node in cluster.nodes.items() if not node.alive]
 
     for number in until(grow, "a node has stopped", every_s=0.3):

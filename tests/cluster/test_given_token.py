@@ -9,9 +9,9 @@ from tests.cluster.harness import Cluster
 
 
 def test_a_given_token_keeps_its_grant_until_the_token_or_its_scope_changes(
-    calm_cluster: Cluster, tmp_path: Path
+    shared_cluster: Cluster, tmp_path: Path
 ) -> None:
-    nodes, file = list(calm_cluster.addresses.values()), tmp_path / "token"
+    nodes, file = list(shared_cluster.addresses.values()), tmp_path / "token"
     words = ("--json", "token", "create", "given", "--role=worker", "--from-file", file, "--replace")
 
     def deploy(token: str, queue: str) -> Any:

@@ -24,9 +24,9 @@ def is_ready_by_grpc(address: str) -> bool:
 
 def test_a_node_is_stalled_while_its_disk_hangs(tmp_path: Path) -> None:
     """Tests both roles: a leader flushes on a background thread, but a follower with a fast disk on the core thread."""
-    library, objection = compiled(Path(__file__).with_name("hang_shim.c"))
-    if objection:
-        pytest.skip(objection)
+    library, skip_reason = compiled(Path(__file__).with_name("hang_shim.c"))
+    if skip_reason:
+        pytest.skip(skip_reason)
     flags = {number: tmp_path / f"hangs-{number}" for number in (1, 2, 3)}
     machines = {
         number: Machine(environment={"LD_PRELOAD": str(library), "RAFTSCHED_TEST_HANG": str(flag)})

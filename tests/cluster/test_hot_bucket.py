@@ -12,13 +12,13 @@ from tests.cluster.ledger import Ledger
 from tests.cluster.links import Routes
 from tests.cluster.load import finish, wait_progress
 from tests.cluster.processes import now_ms
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 BUCKET = 3_000
 # The workers' sixteen slots then need eleven seconds, which is longer than the three seconds to detect a fault.
 HANDLER_MS = 60
 # Responses to workers are stalled for this long before the connections break, so that acks are in flight then.
-ANSWERS_HELD_S = 0.4
+RESPONSES_STALLED_S = 0.4
 DISK_MEBIBYTES = 64
 
 
@@ -28,7 +28,7 @@ def fill_bucket(ledger: Ledger) -> None:
     ledger.batch({f"hot-{index}": due_ms for index in range(BUCKET)}, sleep_ms=HANDLER_MS)
 
 
-def draining_follower(cluster: Cluster) -> int:
+def busiest_follower(cluster: Cluster) -> int:
     """Returns the follower that owns the most shards of the due index."""
     leader = cluster.leader()
 
@@ -48,14 +48,14 @@ def wait_without_shards(cluster: Cluster, number: int) -> None:
     until(moved, f"no shard belongs to node {number}")
 
 
-def test_a_node_that_is_paused_while_it_drains_a_bucket_completes_nothing_twice_when_it_goes_on(
+def test_a_node_that_is_frozen_during_a_hot_bucket_completes_nothing_twice(
     cluster: Cluster,
 ) -> None:
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name, "--concurrency=8")
     ledger = Ledger(cluster)
     fill_bucket(ledger)
-    paused = draining_follower(cluster)
+    paused = busiest_follower(cluster)
     wait_progress(ledger, BUCKET // 10)
 
     cluster.nodes[paused].freeze()
@@ -78,7 +78,7 @@ def disk(tmp_path: Path) -> Iterator[Disk]:
         disk.close()
 
 
-def test_a_bucket_drains_once_though_the_leader_dies_a_disk_is_full_and_answers_to_workers_are_lost(
+def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_confirmations(
     tmp_path: Path, disk: Disk
 ) -> None:
     with ExitStack() as stack:
@@ -93,9 +93,9 @@ def test_a_bucket_drains_once_though_the_leader_dies_a_disk_is_full_and_answers_
         fill_bucket(ledger)
         wait_progress(ledger, BUCKET // 10)
 
-        routes.hold_answers()
-        let_last("answers to workers are held", ANSWERS_HELD_S)
-        routes.lose_answers()
+        routes.stall_responses()
+        sleep_while("answers to workers are held", RESPONSES_STALLED_S)
+        routes.drop_responses()
         disk.fill()
         until(lambda: not cluster.nodes[3].alive, "the node whose disk is full has stopped")
         assert "the node stops" in cluster.nodes[3].tail(200)
@@ -106,10 +106,10 @@ def test_a_bucket_drains_once_though_the_leader_dies_a_disk_is_full_and_answers_
         cluster.nodes[leader].kill()
         cluster.nodes[leader].start()
         cluster.wait_serving([1, 2])
-        routes.hold_answers()
-        let_last("answers to workers are held", ANSWERS_HELD_S)
-        routes.lose_answers()
-        disk.make_room()
+        routes.stall_responses()
+        sleep_while("answers to workers are held", RESPONSES_STALLED_S)
+        routes.drop_responses()
+        disk.free_space()
         cluster.nodes[3].start()
         cluster.wait_serving()
         report = finish(ledger)

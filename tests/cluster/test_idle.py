@@ -6,6 +6,6 @@ from tests.cluster.harness import Cluster
 GUARD_PERCENT = 15.0
 
 
-def test_three_idle_nodes_use_little_cpu(calm_cluster: Cluster) -> None:
-    used = idle_percent(calm_cluster, 10.0)
+def test_three_idle_nodes_use_little_cpu(shared_cluster: Cluster) -> None:
+    used = idle_percent(shared_cluster, 10.0)
     assert sum(percent for name, percent in used.items() if name.startswith("node-")) < GUARD_PERCENT, used

@@ -8,7 +8,7 @@ from tests.checker import Run
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
-from tests.waiting import PATIENCE, until
+from tests.waiting import TIMEOUT_SCALE, until
 
 # This is more than the fire loop makes ready ahead of the workers' demand.
 BACKLOG = 20_000
@@ -31,9 +31,9 @@ def create(cluster: Cluster, tenant: str, keys: list[str], sleep_ms: int) -> int
         job.tenant = tenant
         job.run_at.CopyFrom(timestamp(1))
         jobs.append(job)
-    asked_ms = now_ms()
+    requested_ms = now_ms()
     cluster.api.create_batch(jobs)
-    return asked_ms
+    return requested_ms
 
 
 def started_ms(cluster: Cluster, key: str) -> int:
@@ -42,17 +42,17 @@ def started_ms(cluster: Cluster, key: str) -> int:
     return runs[0].started_ms
 
 
-def most_at_once(runs: list[Run]) -> int:
+def peak_concurrency(runs: list[Run]) -> int:
     """Returns the largest number of these runs that overlapped, by the workers' logs."""
     moments = [(run.started_ms, 1) for run in runs] + [(run.ended_ms, -1) for run in runs if run.ended_ms is not None]
-    under_way = most = 0
+    running = most = 0
     for _, change in sorted(moments):
-        under_way += change
-        most = max(most, under_way)
+        running += change
+        most = max(most, running)
     return most
 
 
-def test_a_tenants_job_starts_within_a_second_beside_thousands_of_another(cluster: Cluster) -> None:
+def test_a_tenants_job_starts_within_a_second_despite_another_tenants_backlog(cluster: Cluster) -> None:
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name, "--concurrency=8")
     put_limit(cluster, scope=limit_pb2.LIMIT_SCOPE_TENANT, name="noisy", concurrency=1)
@@ -61,12 +61,12 @@ def test_a_tenants_job_starts_within_a_second_beside_thousands_of_another(cluste
 
     delays_ms = []
     for probe in range(PROBES):
-        asked_ms = create(cluster, "quiet", [f"quiet-{probe}"], sleep_ms=0)
-        delays_ms.append(started_ms(cluster, f"quiet-{probe}") - asked_ms)
+        requested_ms = create(cluster, "quiet", [f"quiet-{probe}"], sleep_ms=0)
+        delays_ms.append(started_ms(cluster, f"quiet-{probe}") - requested_ms)
     # The median tolerates a busy machine during a few probes.
-    assert statistics.median(delays_ms) <= STARTS_WITHIN_MS * PATIENCE, delays_ms
+    assert statistics.median(delays_ms) <= STARTS_WITHIN_MS * TIMEOUT_SCALE, delays_ms
 
     runs = cluster.runs()
     noisy = [run for run in runs if run.key.startswith("noisy")]
     assert 1 <= len(noisy) < BACKLOG
-    assert most_at_once(noisy) == 1
+    assert peak_concurrency(noisy) == 1

@@ -123,7 +123,7 @@ class Scenario:
         return [self.refusals, sorted(self.seen), sorted(jobs, key=repr), sorted(executions)]
 
 
-async def test_a_local_cluster_does_as_a_real_node_does(tmp_path: Path) -> None:
+async def test_a_local_cluster_behaves_like_a_real_node(tmp_path: Path) -> None:
     node = Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000)
     try:
         real = Scenario([*node.start().addresses.values()])

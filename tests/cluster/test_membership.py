@@ -32,7 +32,7 @@ def grow(cluster: Cluster) -> None:
 
 def shrink(cluster: Cluster, number: int) -> None:
     command("cluster", "remove", number, nodes=cluster.addresses.values())
-    cluster.retire(number)
+    cluster.exclude(number)
     wait_voters(cluster, list(cluster.nodes))
     until(
         lambda: (status := cluster.node(number).status()) is not None and status.health == NOT_A_MEMBER,
@@ -43,7 +43,7 @@ def shrink(cluster: Cluster, number: int) -> None:
         assert [one.name for one in client.audit(action="node.remove", linearizable=True)].count(str(number)) == 1
 
 
-def test_all_nodes_but_one_are_exchanged_under_load_and_stay_so_after_a_restart(cluster: Cluster) -> None:
+def test_two_nodes_are_replaced_under_load_and_the_membership_survives_a_restart(cluster: Cluster) -> None:
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)
     ledger = start_load(cluster, seconds=8)

@@ -16,7 +16,7 @@ from tests.waiting import until
 
 VOTER = cluster_pb2.NODE_ROLE_VOTER
 # These refusals are temporary, so an operator would retry after them too.
-NOT_NOW = {"MEMBERSHIP_CHANGE_IN_PROGRESS", "LEADER_NOT_READY", "QUORUM_AT_RISK"}
+TEMPORARY_REFUSALS = {"MEMBERSHIP_CHANGE_IN_PROGRESS", "LEADER_NOT_READY", "QUORUM_AT_RISK"}
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def change(cluster: Cluster, what: str, attempt: Callable[[Node], object]) -> No
         try:
             cluster.api.call(attempt, deadline_s=1.0)
         except grpc.RpcError as error:
-            if error.code() not in RETRYABLE and error_of(error)[1] not in NOT_NOW:
+            if error.code() not in RETRYABLE and error_of(error)[1] not in TEMPORARY_REFUSALS:
                 raise
             return False
         return True
@@ -58,8 +58,8 @@ def remove(cluster: Cluster, number: int) -> None:
 
 def wait_voters(cluster: Cluster, wanted: set[int]) -> None:
     def agreed() -> bool:
-        answers = cluster.statuses().values()
-        voters = [{node.id for node in status.nodes if node.role == VOTER} for status in answers]
+        responses = cluster.statuses().values()
+        voters = [{node.id for node in status.nodes if node.role == VOTER} for status in responses]
         return len(voters) == len(cluster.nodes) and all(one == wanted for one in voters)
 
     until(agreed, f"all know that {sorted(wanted)} vote", 60.0)
@@ -87,8 +87,8 @@ def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leader
         cluster.nodes[first_leader].start()
         for one in changes:
             one.result()
-    cluster.retire(cut_off)
-    cluster.namespaces.mend_all()
+    cluster.exclude(cut_off)
+    cluster.namespaces.heal_all()
     wait_voters(cluster, set(cluster.nodes))
     wait_progress(ledger, 10)
 
@@ -99,7 +99,7 @@ def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leader
         changes = [pool.submit(remove, cluster, leader), pool.submit(add, cluster, second)]
         for one in changes:
             one.result()
-    cluster.retire(leader)
+    cluster.exclude(leader)
     wait_voters(cluster, set(cluster.nodes))
     wait_progress(ledger, 10)
     finish(ledger)

@@ -13,7 +13,7 @@ from tests.cluster.load import finish, start_load, wait_progress
 from tests.cluster.namespaces import require_namespaces
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 BEYOND_THE_LEASE_S = 2 * SESSION_TTL_MS / 1_000
 # Each partition lasts this long before the next one begins.
@@ -50,7 +50,7 @@ def sessions_at(cluster: Cluster, number: int) -> set[str]:
     return {worker.name for worker in status.workers}
 
 
-def test_what_an_isolated_leader_had_leased_is_refused_once_its_lease_is_over(cluster: Cluster) -> None:
+def test_an_ack_for_an_isolated_leaders_expired_lease_is_refused(cluster: Cluster) -> None:
     queue = "isolated"
     isolated = cluster.leader()
     job_id = cluster.api.create(job_pb2.Job(handler="raw", queue=queue, run_at=timestamp(now_ms()))).job.id
@@ -61,16 +61,16 @@ def test_what_an_isolated_leader_had_leased_is_refused_once_its_lease_is_over(cl
         cluster.namespaces.isolate(isolated)
         new_leader = wait_other_leader(cluster, isolated)
         until(lambda: not sessions_at(cluster, new_leader), "its session is over")
-        with RawWorker(cluster.node(new_leader)) as heir:
-            heir.hello("heir", queue)
-            heir.credit(1)
-            new_lease = heir.lease()
+        with RawWorker(cluster.node(new_leader)) as second:
+            second.hello("heir", queue)
+            second.credit(1)
+            new_lease = second.lease()
             assert list(new_lease.execution_ids) == list(lease.execution_ids)
             assert new_lease.token > lease.token
             # The isolated node receives the ack, but cannot commit it.
             late.send_ack(lease.token, *lease.execution_ids)
-            assert not heir.ack(new_lease.token, *new_lease.execution_ids).stale_execution_ids
-        cluster.namespaces.mend_all()
+            assert not second.ack(new_lease.token, *new_lease.execution_ids).stale_execution_ids
+        cluster.namespaces.heal_all()
         cluster.wait_serving()
         with RawWorker(cluster.node(isolated)) as returned:
             returned.hello("late", queue)
@@ -89,27 +89,27 @@ def unplug(cluster: Cluster, node: int) -> None:
     cluster.namespaces.unplug(node)
 
 
-def deafen(cluster: Cluster, node: int) -> None:
+def block_inbound(cluster: Cluster, node: int) -> None:
     """Drops the packets from the other nodes to `node`. Its outgoing packets still arrive."""
     for other in cluster.nodes:
         if other != node:
-            cluster.namespaces.cut_way(other, node)
+            cluster.namespaces.cut_one_way(other, node)
 
 
-@pytest.mark.parametrize("harm", [isolate, deafen, pytest.param(unplug, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("harm", [isolate, block_inbound, pytest.param(unplug, marks=pytest.mark.soak)])
 def test_every_job_runs_though_the_leader_is_cut_off_beyond_the_lease(
-    cluster: Cluster, harm: Callable[[Cluster, int], None]
+    cluster: Cluster, fault: Callable[[Cluster, int], None]
 ) -> None:
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)
     ledger = start_load(cluster, seconds=10)
     wait_progress(ledger, 30)
     leader = cluster.leader()
-    harm(cluster, leader)
+    fault(cluster, leader)
     wait_other_leader(cluster, leader)
     wait_progress(ledger, 20)
-    let_last("the leader is cut off beyond the lease", BEYOND_THE_LEASE_S)
-    cluster.namespaces.mend_all()
+    sleep_while("the leader is cut off beyond the lease", BEYOND_THE_LEASE_S)
+    cluster.namespaces.heal_all()
     cluster.wait_serving()
     wait_progress(ledger, 5)
     finish(ledger)
@@ -153,14 +153,14 @@ def partition_again_and_again(cluster: Cluster, *, seconds: int, seed: int) -> N
         cluster.start_worker(name)
     ledger = start_load(cluster, seconds=seconds // 2)
     wait_progress(ledger, 30)
-    for turn in range(round(seconds / PARTITION_S)):
-        partition = PARTITIONS[turn % len(PARTITIONS)]
+    for round_number in range(round(seconds / PARTITION_S)):
+        partition = PARTITIONS[round_number % len(PARTITIONS)]
         cluster.namespaces.split(partition(cluster, rng))
-        let_last(partition.__name__, PARTITION_S)
-        if turn % 2:
-            cluster.namespaces.mend_all()
+        sleep_while(partition.__name__, PARTITION_S)
+        if round_number % 2:
+            cluster.namespaces.heal_all()
             wait_progress(ledger, 3)
-    cluster.namespaces.mend_all()
+    cluster.namespaces.heal_all()
     cluster.wait_serving()
     finish(ledger)
 

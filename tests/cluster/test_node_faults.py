@@ -152,7 +152,7 @@ def graceful_cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.close()
 
 
-def test_a_node_that_is_told_to_stop_drains_and_nothing_is_lost(graceful_cluster: Cluster) -> None:
+def test_a_node_drains_on_sigterm_and_loses_nothing(graceful_cluster: Cluster) -> None:
     cluster = graceful_cluster
     for name in ("worker-1", "worker-2"):
         cluster.start_worker(name)
@@ -172,7 +172,7 @@ def test_a_node_that_is_told_to_stop_drains_and_nothing_is_lost(graceful_cluster
 
 
 @pytest.fixture
-def forgetful_cluster(tmp_path: Path) -> Iterator[Cluster]:
+def short_log_cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes with a Raft log so short that a node that was down needs a snapshot."""
     cluster = Cluster(tmp_path / "cluster", log_keep_entries=32)
     try:
@@ -183,10 +183,10 @@ def forgetful_cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.parametrize("emptied", [False, True], ids=["was away", "lost its disk"])
-def test_a_node_behind_the_start_of_the_log_catches_up_by_snapshot_and_counts(
-    forgetful_cluster: Cluster, emptied: bool
+def test_a_node_behind_the_start_of_the_log_catches_up_by_snapshot_and_joins_the_quorum(
+    short_log_cluster: Cluster, emptied: bool
 ) -> None:
-    cluster = forgetful_cluster
+    cluster = short_log_cluster
     cluster.start_worker("worker-1")
     ledger = Ledger(cluster)
     ledger.batch({f"early-{index}": now_ms() + 500 for index in range(300)})

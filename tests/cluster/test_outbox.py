@@ -64,9 +64,9 @@ def test_exactly_the_committed_jobs_exist_after_kills(
         relays = {name: started(cluster, name, relay, {**environment, "PGAPPNAME": name}) for name in ("one", "two")}
         writer = started(cluster, "writer", write, environment)
 
-        def wait_for_transactions(share: float) -> None:
+        def wait_for_transactions(progress: float) -> None:
             begun = "SELECT last_value FROM shop_order_id_seq"
-            wanted = max(share * transactions / rounds, value(connection, begun) + 20)
+            wanted = max(progress * transactions / rounds, value(connection, begun) + 20)
             until(lambda: writer.require_alive() or value(connection, begun) >= wanted, "orders are written", 180)
 
         for done in range(rounds):
@@ -101,7 +101,7 @@ def test_exactly_the_committed_jobs_exist_after_kills(
 
 
 async def test_an_asynchronous_application_writes_and_relays(
-    calm_cluster: Cluster, postgres: Postgres, database: str
+    shared_cluster: Cluster, postgres: Postgres, database: str
 ) -> None:
     engine, outbox = create_async_engine(postgres.url(database)), alchemy.outbox
     async with engine.begin() as connection:
@@ -110,7 +110,7 @@ async def test_an_asynchronous_application_writes_and_relays(
     def job(order: int) -> JobSpec:
         return JobSpec("ship", namespace="async-outbox", payload=order, delay=3600)
 
-    with SyncClient(list(calm_cluster.addresses.values()), "async-outbox") as client:
+    with SyncClient(list(shared_cluster.addresses.values()), "async-outbox") as client:
         async with outbox.relaying(engine, client, poll=0.02) as relay, AsyncSession(engine) as session:
             await outbox.aadd(session, job(1))
             await session.rollback()

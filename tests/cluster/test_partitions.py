@@ -37,7 +37,7 @@ def test_every_job_runs_though_the_leader_is_isolated_again_and_again(linked_clu
         cluster.links.isolate(isolated)
         other_leader(cluster, isolated)
         wait_progress(ledger, 10)
-        cluster.links.mend_all()
+        cluster.links.heal_all()
         cluster.wait_serving()
     finish(ledger)
 
@@ -53,7 +53,7 @@ def test_an_isolated_leader_says_that_it_has_no_quorum(linked_cluster: Cluster) 
 
     until(says_so, "the isolated node knows")
     other_leader(cluster, isolated)
-    cluster.links.mend_all()
+    cluster.links.heal_all()
     cluster.wait_serving()
 
 
@@ -68,7 +68,7 @@ def test_a_follower_that_was_isolated_does_not_depose_the_leader(linked_cluster:
     isolated_at_ms = now_ms()
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(300)})
     until(lambda: now_ms() > isolated_at_ms + 6_000, "it has wanted to be elected for a while", 10.0)
-    cluster.links.mend_all()
+    cluster.links.heal_all()
     cluster.wait_serving()
     cluster.wait_equal_digests()
     after = cluster.status(leader)
@@ -90,26 +90,26 @@ def test_two_nodes_that_only_see_the_third_do_not_elect_without_end(linked_clust
     until(lambda: now_ms() > cut_at_ms + 6_000, "it has been so for a while", 10.0)
     until(ledger.one_offs_done, "all ran meanwhile")
     terms = {status.term for status in cluster.statuses().values()}
-    cluster.links.mend_all()
+    cluster.links.heal_all()
     cluster.wait_serving()
     assert max(terms) <= min(terms) + 2
     finish(ledger)
 
 
-def test_a_node_that_is_heard_but_hears_nobody_has_no_share_of_the_jobs(linked_cluster: Cluster) -> None:
+def test_all_jobs_run_though_a_shard_owner_can_send_but_not_receive(linked_cluster: Cluster) -> None:
     cluster = linked_cluster
     leader = cluster.leader()
-    deaf = next(number for number in cluster.nodes if number != leader)
+    blocked = next(number for number in cluster.nodes if number != leader)
     cluster.start_worker("worker-1", addresses=[cluster.addresses[leader]])
     # The node owns shards, because a worker is connected to it.
-    cluster.start_worker("worker-2", addresses=[cluster.addresses[deaf]])
+    cluster.start_worker("worker-2", addresses=[cluster.addresses[blocked]])
     ledger = Ledger(cluster)
-    cluster.links.deafen(deaf)
+    cluster.links.block_inbound(blocked)
     # The ledger may read each job back, and every call to the partitioned node would take five seconds.
-    cluster.node(deaf).retire()
+    cluster.node(blocked).exclude()
     # These are enough jobs to put some into every shard.
     ledger.batch({f"deaf-{index}": now_ms() + 1_000 for index in range(3_000)})
     until(ledger.one_offs_done, "all ran meanwhile")
-    cluster.links.mend_all()
+    cluster.links.heal_all()
     cluster.wait_serving()
     finish(ledger)

@@ -103,9 +103,7 @@ def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: C
     finish(ledger)
 
 
-def test_what_was_confirmed_to_a_worker_is_still_completed_after_all_machines_lost_power(
-    cluster: Cluster, disks: dict[int, Disk]
-) -> None:
+def test_confirmed_acks_survive_a_power_loss_on_all_machines(cluster: Cluster, disks: dict[int, Disk]) -> None:
     job = job_pb2.Job(handler="raw", queue=QUEUE, run_at=timestamp(now_ms()))
     job_ids = cluster.api.create_batch([job] * JOBS)
     confirmed: dict[int, int] = {}

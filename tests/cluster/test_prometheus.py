@@ -24,7 +24,7 @@ from tests.waiting import until
 MONITORING = ROOT / "cluster" / "monitoring"
 # The rules' minutes and hours become seconds. alerts_test.yml tests their real lengths.
 QUICKER = {r" +for: .*\n": "", r"> 60\n": "> 1\n", r"> 3600\n": "> 5\n", r"< 900\n": "< 4\n"}
-TROUBLES = {"QueueStalled", "QueueWithoutWorkers", "JobSilent", "RunsMissed", "CertificateExpiring", "DiskFull"}
+ALERTS = {"QueueStalled", "QueueWithoutWorkers", "JobSilent", "RunsMissed", "CertificateExpiring", "DiskFull"}
 TOKEN = "the-token-for-reading-0123456789"
 
 
@@ -59,8 +59,8 @@ class Prometheus(Process):
         url = f"http://{self.address}/api/v1/query?{urllib.parse.urlencode({'query': expression})}"
         return json.loads(fetch(url))["data"]["result"]
 
-    def troubles(self) -> set[str]:
-        return TROUBLES & {one["metric"]["alertname"].removeprefix("Raftsched") for one in self.query("ALERTS")}
+    def firing_alerts(self) -> set[str]:
+        return ALERTS & {one["metric"]["alertname"].removeprefix("Raftsched") for one in self.query("ALERTS")}
 
 
 def set_reserve(cluster: Cluster, number: int, size: str) -> None:
@@ -72,11 +72,11 @@ def set_reserve(cluster: Cluster, number: int, size: str) -> None:
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes. Node 3 has a certificate that expires in two days, and less free space than its disk reserve."""
     require_program("prometheus")
-    authority = make_certificate(tmp_path / "authority", "DNS:authority", days=400)
+    ca = make_certificate(tmp_path / "authority", "DNS:authority", days=400)
     (tmp_path / "token").write_text(TOKEN)
     with closing(Cluster(tmp_path / "cluster", disk_reserve="16MiB")) as cluster:
         for (number, node), port in zip(cluster.nodes.items(), free_ports(3), strict=True):
-            own = make_certificate(tmp_path / f"tls-{number}", "IP:127.0.0.1", authority, days=2 if number == 3 else 90)
+            own = make_certificate(tmp_path / f"tls-{number}", "IP:127.0.0.1", ca, days=2 if number == 3 else 90)
             node.command += [f"--http-listen=127.0.0.1:{port}", f"--http-read-token-file={tmp_path / 'token'}"]
             node.command += [f"--http-certificate={own / 'certificate.pem'}", f"--http-key={own / 'key.pem'}"]
         set_reserve(cluster, 3, "900000GiB")
@@ -107,7 +107,7 @@ def test_promtool_passes_the_configuration_and_a_test_of_every_rule(tests: str) 
     assert re.findall(r"- alert: (\w+)", (MONITORING / "alerts.yml").read_text()) == tested
 
 
-def test_troubles_raise_and_clear_their_alerts_and_every_panel_has_data(
+def test_faults_raise_and_clear_their_alerts_and_every_panel_has_data(
     cluster: Cluster, prometheus: Prometheus, tmp_path: Path
 ) -> None:
     with SyncClient(list(cluster.addresses.values())) as client:
@@ -118,7 +118,7 @@ def test_troubles_raise_and_clear_their_alerts_and_every_panel_has_data(
             every=timedelta(seconds=1),
             labels={"raftsched/metrics": "true"},
         )
-        until(lambda: prometheus.troubles() == TROUBLES, "all alerts fire", 90, every_s=0.3)
+        until(lambda: prometheus.firing_alerts() == ALERTS, "all alerts fire", 90, every_s=0.3)
 
         cluster.nodes[3].kill()
         set_reserve(cluster, 3, "16MiB")
@@ -127,7 +127,10 @@ def test_troubles_raise_and_clear_their_alerts_and_every_panel_has_data(
         client.update(job.id, every=timedelta(days=1), start=timedelta(days=1))
         cluster.start_worker("worker")
     until(
-        lambda: prometheus.query("min(min_over_time(up[3s])) == 1") and not prometheus.troubles(), "they clear", 90, 0.3
+        lambda: prometheus.query("min(min_over_time(up[3s])) == 1") and not prometheus.firing_alerts(),
+        "they clear",
+        90,
+        0.3,
     )
 
     for panel in json.loads((MONITORING / "grafana.json").read_text())["panels"]:

@@ -45,7 +45,7 @@ def mail_server(directory: Path) -> Iterator[int]:
         server.stop()
 
 
-class Scene:
+class Transcript:
     """Runs commands and HTTP requests against the cluster, and collects all their output in `shown`."""
 
     def __init__(self, cluster: Cluster, receiver: Receiver, patch: pytest.MonkeyPatch) -> None:
@@ -92,70 +92,70 @@ class Scene:
                 return response.status
 
 
-def send_through(scene: Scene, channel: str, state: str) -> None:
-    scene.type(f"alert channel test {channel}", succeeds=None)
+def send_through(transcript: Transcript, channel: str, state: str) -> None:
+    transcript.type(f"alert channel test {channel}", succeeds=None)
     with SyncClient() as client:
         until(
             lambda: any(one.name == channel and one.health.state == state for one in client.alert_channels()),
             f"{channel} is {state}",
         )
-    scene.type(f"alert channel history {channel}")
+    transcript.type(f"alert channel history {channel}")
 
 
-def use_webhooks(scene: Scene) -> None:
-    put, url = "alert channel put", f"{scene.receiver.origin}/{URL_KEY}?key={URL_KEY}"
-    assert "warning" not in scene.type(f"{put} filed --secret-file hook", WEBHOOK_URL=url)
-    send_through(scene, "filed", "WORKING")
-    scene.receiver.usual_answer = 410
-    send_through(scene, "filed", "STOPPED")
-    dead, secret = f"http://{scene.nowhere}/{URL_KEY}", scene.stored_secret
-    assert "RAFTSCHED_WEBHOOK_SECRET" in scene.type(f"{put} stored --secret {secret}", WEBHOOK_URL=dead)
-    assert "warning" not in scene.type(f"{put} stored", WEBHOOK_URL=dead, WEBHOOK_SECRET=secret)
-    send_through(scene, "stored", "FAILING")
-    for wrong in (f"http://ann:{URL_PASSWORD}@{scene.nowhere}/", f"http://127.0.0.1:1/{URL_KEY}"):
-        scene.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=wrong, WEBHOOK_SECRET=secret)
-    scene.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=dead, WEBHOOK_SECRET=f"{secret}!")
+def use_webhooks(transcript: Transcript) -> None:
+    put, url = "alert channel put", f"{transcript.receiver.origin}/{URL_KEY}?key={URL_KEY}"
+    assert "warning" not in transcript.type(f"{put} filed --secret-file hook", WEBHOOK_URL=url)
+    send_through(transcript, "filed", "WORKING")
+    transcript.receiver.default_status = 410
+    send_through(transcript, "filed", "STOPPED")
+    dead, secret = f"http://{transcript.nowhere}/{URL_KEY}", transcript.stored_secret
+    assert "RAFTSCHED_WEBHOOK_SECRET" in transcript.type(f"{put} stored --secret {secret}", WEBHOOK_URL=dead)
+    assert "warning" not in transcript.type(f"{put} stored", WEBHOOK_URL=dead, WEBHOOK_SECRET=secret)
+    send_through(transcript, "stored", "FAILING")
+    for wrong in (f"http://ann:{URL_PASSWORD}@{transcript.nowhere}/", f"http://127.0.0.1:1/{URL_KEY}"):
+        transcript.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=wrong, WEBHOOK_SECRET=secret)
+    transcript.type(f"{put} wrong", succeeds=False, WEBHOOK_URL=dead, WEBHOOK_SECRET=f"{secret}!")
     for name in (secret, "cluster.secret", "smtp"):
-        scene.type(f"{put} wrong --secret-file {name}", succeeds=False, WEBHOOK_URL=dead)
+        transcript.type(f"{put} wrong --secret-file {name}", succeeds=False, WEBHOOK_URL=dead)
 
 
-def use_mail(scene: Scene) -> None:
+def use_mail(transcript: Transcript) -> None:
     """Sends mail with a wrong and then the right password. The node reloads the password without a restart."""
-    scene.type("alert channel put mail --email ops@example.test")
-    send_through(scene, "mail", "STOPPED")
-    (scene.files / "smtp").write_text(f"{PASSWORD}\n")
-    send_through(scene, "mail", "WORKING")
+    transcript.type("alert channel put mail --email ops@example.test")
+    send_through(transcript, "mail", "STOPPED")
+    (transcript.files / "smtp").write_text(f"{PASSWORD}\n")
+    send_through(transcript, "mail", "WORKING")
 
 
-def use_an_http_worker(scene: Scene) -> None:
-    python, *_ = scene.cluster.nodes[1].command
+def use_an_http_worker(transcript: Transcript) -> None:
+    python, *_ = transcript.cluster.nodes[1].command
     arguments = ["worker", "--http", "--log-level=debug", "--http-header=X-Api-Key: public"]
     variables = OWN_PROCESS | {
-        "RAFTSCHED_TOKEN": scene.protection.worker_token,
-        "RAFTSCHED_HANDLER_URL": f"http://ann:{URL_PASSWORD}@{scene.nowhere}/{URL_KEY}",
+        "RAFTSCHED_TOKEN": transcript.protection.worker_token,
+        "RAFTSCHED_HANDLER_URL": f"http://ann:{URL_PASSWORD}@{transcript.nowhere}/{URL_KEY}",
         "RAFTSCHED_HTTP_HEADERS": f"X-Secret: {HEADER}",
     }
-    log = scene.cluster.directory / "logs" / "worker.log"
+    log = transcript.cluster.directory / "logs" / "worker.log"
     worker = Process("worker", [python, "-m", "raftsched.cli.main", *arguments], log, variables)
-    scene.cluster.workers["worker"] = worker
+    transcript.cluster.workers["worker"] = worker
     worker.start()
-    assert "no response" in scene.type("job create post --max-attempts 1 --wait", succeeds=False)
+    assert "no response" in transcript.type("job create post --max-attempts 1 --wait", succeeds=False)
     assert "can read --http-header in the process list" in log.read_text()
 
 
-def use_tokens(scene: Scene) -> None:
-    protection = scene.protection
+def use_tokens(transcript: Transcript) -> None:
+    protection = transcript.protection
     for token in (WRONG_TOKEN, protection.worker_token, protection.cluster_secret):
-        scene.type("job list", succeeds=False, TOKEN=token)
-        assert scene.get("/api/jobs", token) in (401, 403)
-    scene.type("job list", succeeds=False, TOKEN=f"{WRONG_TOKEN}\N{EURO SIGN} x")
-    scene.type("job list", succeeds=False, TOKEN="", TOKEN_FILE=protection.client_token)
-    scene.type("token revoke workers")
+        transcript.type("job list", succeeds=False, TOKEN=token)
+        assert transcript.get("/api/jobs", token) in (401, 403)
+    transcript.type("job list", succeeds=False, TOKEN=f"{WRONG_TOKEN}\N{EURO SIGN} x")
+    transcript.type("job list", succeeds=False, TOKEN="", TOKEN_FILE=protection.client_token)
+    transcript.type("token revoke workers")
     for listing in LISTINGS:
-        scene.type(listing, succeeds=None)
-        scene.type(f"--json {listing}", succeeds=None)
+        transcript.type(listing, succeeds=None)
+        transcript.type(f"--json {listing}", succeeds=None)
     for path in ("/metrics", *(f"/api/{path}" for path in PATHS)):
-        assert scene.get(path, protection.admin_token) == 200
+        assert transcript.get(path, protection.admin_token) == 200
 
 
 # aiosmtpd warns about an attribute that it uses itself.
@@ -166,29 +166,29 @@ def test_no_secret_shows_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         receiving() as receiver,
         closing(Cluster(tmp_path / "cluster", nodes=2, protected=True, machines=machines)) as cluster,
     ):
-        scene = Scene(cluster, receiver, monkeypatch)
-        with mail_server(scene.files) as port:
-            scene.start(port)
+        transcript = Transcript(cluster, receiver, monkeypatch)
+        with mail_server(transcript.files) as port:
+            transcript.start(port)
             for use in (use_webhooks, use_mail, use_an_http_worker, use_tokens):
-                use(scene)
-        scene.type(f"cluster backup {tmp_path / 'backup'}")
+                use(transcript)
+        transcript.type(f"cluster backup {tmp_path / 'backup'}")
         for process in cluster.processes:
-            scene.shown[f"options of {process.name}"] = Path(f"/proc/{process.pid}/cmdline").read_text()
-            scene.shown[f"log of {process.name}"] = process.log_path.read_text()
-    assert "--cluster-secret-file" in scene.shown["options of node-1"]
+            transcript.shown[f"options of {process.name}"] = Path(f"/proc/{process.pid}/cmdline").read_text()
+            transcript.shown[f"log of {process.name}"] = process.log_path.read_text()
+    assert "--cluster-secret-file" in transcript.shown["options of node-1"]
 
     def bare(secret: str) -> str:
         return secret.removeprefix("whsec_").rstrip("=")
 
-    protection = scene.protection
-    stored = [bare(scene.stored_secret), URL_KEY]
+    protection = transcript.protection
+    stored = [bare(transcript.stored_secret), URL_KEY]
     never_stored = [
         *(protection.admin_token, protection.client_token, protection.worker_token, protection.cluster_secret),
         *(WRONG_TOKEN, OLD_PASSWORD, PASSWORD, URL_PASSWORD, HEADER, bare(receiver.secret)),
         *(bare(base64.b64encode(login.encode()).decode()) for login in (f"ann:{URL_PASSWORD}", f"\0jobs\0{PASSWORD}")),
-        (scene.files / "node.key").read_text().splitlines()[2],
+        (transcript.files / "node.key").read_text().splitlines()[2],
     ]
-    shown = scene.shown.items()
+    shown = transcript.shown.items()
     assert [(secret, place) for secret in stored + never_stored for place, text in shown if secret in text] == []
     backup = (tmp_path / "backup").read_bytes()
     assert [secret for secret in stored + never_stored if secret.encode() in backup] == stored

@@ -83,16 +83,18 @@ class Reader:
 
         until(serves, f"node {number} serves", 4 * DEADLINE_S)
 
-    def http_status(self, path: str, holder: str = "", *, number: int = 1, tls: ssl.SSLContext | None = None) -> int:
+    def http_status(
+        self, path: str, token_name: str = "", *, number: int = 1, tls: ssl.SSLContext | None = None
+    ) -> int:
         address = f"127.0.0.1:{self.ports[number - 1] + HTTP_PORT_DISTANCE}"
-        headers = {"Authorization": f"Bearer {Path(f'{holder}.token').read_text().strip()}"} if holder else {}
+        headers = {"Authorization": f"Bearer {Path(f'{holder}.token').read_text().strip()}"} if token_name else {}
         with closing(HTTPSConnection(address, context=tls) if tls else HTTPConnection(address)) as connection:
             connection.request("GET", path, headers=headers)
             with connection.getresponse() as response:
                 return response.status
 
-    def is_refused(self, holder: str, line: str, reason: str = "PERMISSION_DENIED") -> None:
-        result = self.type(f"RAFTSCHED_TOKEN_FILE={holder and f'{holder}.token'} raftsched --json {line}")
+    def is_refused(self, token_name: str, line: str, reason: str = "PERMISSION_DENIED") -> None:
+        result = self.type(f"RAFTSCHED_TOKEN_FILE={token_name and f'{holder}.token'} raftsched --json {line}")
         assert result is not None
         assert (result.exit_code != 0, reason in result.stderr) == (True, True), result.output
 
@@ -115,7 +117,7 @@ def test_one_machine(reader: Reader) -> None:
     assert "SUCCEEDED" in reader.follow(use)
     reader.is_refused("", "job list", "UNAUTHENTICATED")
     reader.is_refused("runner", "job list")
-    assert [reader.http_status("/api/jobs", holder) for holder in ("", "runner", "admin")] == [401, 403, 200]
+    assert [reader.http_status("/api/jobs", token_name) for token_name in ("", "runner", "admin")] == [401, 403, 200]
 
 
 def start_node(reader: Reader, number: int, settings: str) -> None:
@@ -143,7 +145,7 @@ def test_one_team_and_then_several(reader: Reader) -> None:
     reader.is_refused("ann", "job create reports.build --every 1d")
     reader.is_refused("web", "job create shell.run --every 1d --queue shell")
     reader.is_refused("workers", "job list")
-    assert [reader.http_status("/metrics", holder, tls=tls) for holder in ("", "prometheus")] == [401, 200]
+    assert [reader.http_status("/metrics", token_name, tls=tls) for token_name in ("", "prometheus")] == [401, 200]
 
     for block in reader.blocks("Several teams"):
         reader.follow(block)

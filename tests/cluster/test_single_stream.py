@@ -17,8 +17,8 @@ from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)
-def _at_level_2(calm_cluster: Cluster) -> None:
-    until(lambda: all(status.level >= levels.LEVEL_2 for status in calm_cluster.statuses().values()), "level 2")
+def _at_level_2(shared_cluster: Cluster) -> None:
+    until(lambda: all(status.level >= levels.LEVEL_2 for status in shared_cluster.statuses().values()), "level 2")
 
 
 def take(worker: RawWorker, queue: str) -> worker_pb2.LeaseBatch:
@@ -27,19 +27,19 @@ def take(worker: RawWorker, queue: str) -> worker_pb2.LeaseBatch:
     return worker.lease()
 
 
-def answer(worker: RawWorker, *, begun: bool) -> None:
+def reply_to_cancel(worker: RawWorker, *, begun: bool) -> None:
     question = worker.receive("cancel_execution").cancel_execution.question
     worker.send(Message(cancel_answer=worker_pb2.CancelAnswer(question=question, begun=begun)))
 
 
 @pytest.mark.parametrize("node", [1, 2, 3])
 @pytest.mark.parametrize("begun", [False, True])
-def test_every_node_answers_a_cancel_alike(calm_cluster: Cluster, node: int, begun: bool) -> None:
-    queue, (job_id,) = queued_jobs(calm_cluster)
-    with RawWorker(calm_cluster.node(1)) as worker, ThreadPoolExecutor() as threads:
+def test_a_cancel_has_the_same_result_on_every_node(shared_cluster: Cluster, node: int, begun: bool) -> None:
+    queue, (job_id,) = queued_jobs(shared_cluster)
+    with RawWorker(shared_cluster.node(1)) as worker, ThreadPoolExecutor() as threads:
         take(worker, queue)
-        cancel = threads.submit(calm_cluster.api.cancel, job_id, calm_cluster.node(node))
-        answer(worker, begun=begun)
+        cancel = threads.submit(shared_cluster.api.cancel, job_id, shared_cluster.node(node))
+        reply_to_cancel(worker, begun=begun)
         if begun:
             assert error_of(cancel.exception())[1] == "JOB_RUNNING"
             assert "is running" in cancel.exception().details()
@@ -47,34 +47,36 @@ def test_every_node_answers_a_cancel_alike(calm_cluster: Cluster, node: int, beg
             assert cancel.result().state == job_pb2.JOB_STATE_CANCELLED
 
 
-def test_a_cancel_finds_a_worker_that_has_moved_to_another_node(calm_cluster: Cluster) -> None:
-    queue, _ = queued_jobs(calm_cluster)
-    with RawWorker(calm_cluster.node(2)) as second, ThreadPoolExecutor() as threads:
-        with RawWorker(calm_cluster.node(1)) as first:
+def test_a_cancel_finds_a_worker_that_has_moved_to_another_node(shared_cluster: Cluster) -> None:
+    queue, _ = queued_jobs(shared_cluster)
+    with RawWorker(shared_cluster.node(2)) as second, ThreadPoolExecutor() as threads:
+        with RawWorker(shared_cluster.node(1)) as first:
             lease = take(first, queue)
             second.hello("single", queue, first.session)
         second.heartbeat(lease.token)
         request = execution_pb2.CancelExecutionRequest(id=lease.execution_ids[0])
-        cancel = threads.submit(calm_cluster.node(3).executions.CancelExecution, request, timeout=30)
-        answer(second, begun=False)
+        cancel = threads.submit(shared_cluster.node(3).executions.CancelExecution, request, timeout=30)
+        reply_to_cancel(second, begun=False)
         assert cancel.result().execution.state == execution_pb2.EXECUTION_STATE_CANCELLED
 
 
-def test_an_execution_that_was_dropped_too_late_for_its_cancel_is_leased_again(calm_cluster: Cluster) -> None:
-    queue, (job_id,) = queued_jobs(calm_cluster)
-    with RawWorker(calm_cluster.node(1)) as worker:
+def test_an_execution_that_was_dropped_too_late_for_its_cancel_is_leased_again(shared_cluster: Cluster) -> None:
+    queue, (job_id,) = queued_jobs(shared_cluster)
+    with RawWorker(shared_cluster.node(1)) as worker:
         lease = take(worker, queue)
         with pytest.raises(grpc.RpcError, match="did not report in time"):
-            calm_cluster.api.cancel(job_id, calm_cluster.node(2))
-        answer(worker, begun=False)
+            shared_cluster.api.cancel(job_id, shared_cluster.node(2))
+        reply_to_cancel(worker, begun=False)
         assert worker.lease().execution_ids == lease.execution_ids
 
 
 @pytest.mark.parametrize("sizes", [(RESULT_MAX_BYTES, RESULT_MAX_BYTES + 1, 0), (9 << 20,)])
-def test_a_result_that_is_too_large_fails_only_its_own_execution(calm_cluster: Cluster, sizes: tuple[int, ...]) -> None:
-    queue, job_ids = queued_jobs(calm_cluster, len(sizes))
-    until(lambda: all(state_of(calm_cluster, job_id) for job_id in job_ids), "all jobs to fire")
-    with RawWorker(calm_cluster.node(1)) as worker:
+def test_a_result_that_is_too_large_fails_only_its_own_execution(
+    shared_cluster: Cluster, sizes: tuple[int, ...]
+) -> None:
+    queue, job_ids = queued_jobs(shared_cluster, len(sizes))
+    until(lambda: all(state_of(shared_cluster, job_id) for job_id in job_ids), "all jobs to fire")
+    with RawWorker(shared_cluster.node(1)) as worker:
         lease = take(worker, queue)
         times = [now_ms()] * len(sizes)
         completed = worker_pb2.Completed(
@@ -86,7 +88,7 @@ def test_a_result_that_is_too_large_fails_only_its_own_execution(calm_cluster: C
         worker.heartbeat()
     for job_id, size in zip(lease.job_ids, sizes, strict=True):
         if size <= RESULT_MAX_BYTES:
-            assert state_of(calm_cluster, job_id) == "SUCCEEDED"
+            assert state_of(shared_cluster, job_id) == "SUCCEEDED"
         else:
-            assert state_of(calm_cluster, job_id) == "DEAD_LETTER"
-            assert f"returned {size:,} bytes" in str(only_execution(calm_cluster, job_id))
+            assert state_of(shared_cluster, job_id) == "DEAD_LETTER"
+            assert f"returned {size:,} bytes" in str(only_execution(shared_cluster, job_id))

@@ -29,7 +29,7 @@ app.run()
 """
 
 
-def shown_at(port: int) -> bytes | None:
+def certificate_at(port: int) -> bytes | None:
     """Returns the certificate of a local port. In TLS 1.3 the server sends it before it checks the client's."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -38,7 +38,7 @@ def shown_at(port: int) -> bytes | None:
         return connected.getpeercert(binary_form=True)
 
 
-def hand_out(files: config.TlsFiles, directory: Path) -> config.TlsFiles:
+def copy_to_machine(files: config.TlsFiles, directory: Path) -> config.TlsFiles:
     """Copies the TLS files to a machine's directory, each by an atomic rename, and returns the copies."""
     directory.mkdir(exist_ok=True)
     copies = []
@@ -53,19 +53,17 @@ def run_a_job(client: SyncClient) -> None:
     until(lambda: client.get(job.id).state == "SUCCEEDED", "the job has run")
 
 
-def test_the_authority_is_exchanged_node_by_node_while_jobs_run(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_ca_is_rotated_node_by_node_while_jobs_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     certs = Certs(tmp_path / "certs")
     issued = {number: certs.node(f"node-{number}") for number in (1, 2, 3)}
     machines = {}
     for number, files in issued.items():
-        own = hand_out(files, tmp_path / f"{number}")
+        own = copy_to_machine(files, tmp_path / f"{number}")
         https = {"RAFTSCHED_HTTP_CERTIFICATE": str(own.certificate), "RAFTSCHED_HTTP_KEY": str(own.key)}
         machines[number] = Machine(environment=variables_of(own) | https)
     application = certs.issue("application")
-    first = hand_out(application, tmp_path / "first")
-    variables = variables_of(hand_out(application, tmp_path / "application"))
+    first = copy_to_machine(application, tmp_path / "first")
+    variables = variables_of(copy_to_machine(application, tmp_path / "application"))
     with closing(Cluster(tmp_path / "cluster", machines=machines)) as cluster:
         variables["RAFTSCHED_NODES"] = " ".join(cluster.addresses.values())
         worker = cluster.workers["w"] = Process("w", [sys.executable, "-c", WORKER], tmp_path / "w.log", variables)
@@ -81,17 +79,17 @@ def test_the_authority_is_exchanged_node_by_node_while_jobs_run(
             run_a_job(client)
             for step in (("init", "--next"), ("renew",), ("retire",)):
                 certs.do(*step)
-                hand_out(application, tmp_path / "application")
+                copy_to_machine(application, tmp_path / "application")
                 os.kill(worker.pid, signal.SIGHUP)
                 for number, node in cluster.nodes.items():
                     before = reloads(node)
-                    hand_out(issued[number], tmp_path / f"{number}")
+                    copy_to_machine(issued[number], tmp_path / f"{number}")
                     os.kill(node.pid, signal.SIGHUP)
                     until(lambda node=node, before=before: reloads(node) > before, "the node has reloaded")
                     run_a_job(client)
             for number, address in cluster.addresses.items():
                 ports = [split_address(address)[1] + far for far in (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)]
-                assert {shown_at(port) for port in ports} == {der_of(issued[number].certificate)}
+                assert {certificate_at(port) for port in ports} == {der_of(issued[number].certificate)}
             # All connections end, so the worker and the client need their new files.
             for node in cluster.nodes.values():
                 node.require_alive()
@@ -105,7 +103,7 @@ def test_the_authority_is_exchanged_node_by_node_while_jobs_run(
             client.status()
 
 
-def test_nodes_with_a_secret_serve_clients_that_have_only_the_authority(tmp_path: Path) -> None:
+def test_nodes_with_a_secret_serve_clients_that_have_only_the_ca_certificate(tmp_path: Path) -> None:
     certs, secret = Certs(tmp_path / "certs"), "s3cret-" * 5
     (tmp_path / "cluster.secret").write_text(secret)
     with_secret = {"RAFTSCHED_CLUSTER_SECRET_FILE": str(tmp_path / "cluster.secret"), "RAFTSCHED_LOG_LEVEL": "debug"}

@@ -7,7 +7,7 @@ from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.namespaces import require_namespaces
-from tests.waiting import PATIENCE, until
+from tests.waiting import TIMEOUT_SCALE, until
 
 
 def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_path: Path) -> None:
@@ -27,7 +27,7 @@ def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_p
         def all_verified_twice() -> bool:
             for number, indexes in verified_at.items():
                 request = cluster_pb2.GetVerificationRequest()
-                newest = cluster.node(number).cluster.GetVerification(request, timeout=10 * PATIENCE)
+                newest = cluster.node(number).cluster.GetVerification(request, timeout=10 * TIMEOUT_SCALE)
                 if newest.state == cluster_pb2.VERIFICATION_STATE_SAME:
                     indexes.add(newest.index)
             return all(len(indexes) >= 2 for indexes in verified_at.values())

@@ -5,7 +5,7 @@ from tests.cluster.harness import Cluster
 from tests.waiting import until
 
 
-def test_why_answers_without_a_quorum(cluster: Cluster) -> None:
+def test_why_works_without_a_quorum(cluster: Cluster) -> None:
     first, last = [cluster.addresses[1]], [cluster.addresses[3]]
     command("queue", "pause", "default", nodes=first)
     command("job", "create", "h", "--name", "report", nodes=first)

@@ -15,27 +15,27 @@ COUNT = 20
 
 
 @pytest.fixture
-def hold(tmp_path: Path) -> Path:
+def block_file(tmp_path: Path) -> Path:
     """A file that blocks handlers until the test removes it, so that no run ends before the fault."""
     file = tmp_path / "hold"
     file.touch()
     return file
 
 
-def start_long_runs(cluster: Cluster, **how: int | str) -> Ledger:
+def start_long_runs(cluster: Cluster, **behaviour: int | str) -> Ledger:
     """Creates COUNT jobs, and waits until the only worker has started all of them."""
     ledger = Ledger(cluster)
     due_ms = now_ms() + 300
-    ledger.batch({f"long-{index}": due_ms for index in range(COUNT)}, **how)
+    ledger.batch({f"long-{index}": due_ms for index in range(COUNT)}, **behaviour)
     until(lambda: len(cluster.runs()) == COUNT, "all have begun")
     return ledger
 
 
-def test_what_a_killed_worker_was_running_runs_again_elsewhere(cluster: Cluster, hold: Path) -> None:
+def test_a_killed_workers_executions_run_again_on_another_worker(cluster: Cluster, block_file: Path) -> None:
     doomed = cluster.start_worker("doomed")
-    ledger = start_long_runs(cluster, held_by=str(hold))
+    ledger = start_long_runs(cluster, blocked_by=str(block_file))
     doomed.kill()
-    hold.unlink()
+    block_file.unlink()
     cluster.start_worker("heir")
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
     cluster.wait_drained()
@@ -50,12 +50,12 @@ def test_what_a_killed_worker_was_running_runs_again_elsewhere(cluster: Cluster,
 
 
 def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_do_not_count(
-    cluster: Cluster, hold: Path
+    cluster: Cluster, block_file: Path
 ) -> None:
     frozen = cluster.start_worker("frozen")
-    ledger = start_long_runs(cluster, held_by=str(hold))
+    ledger = start_long_runs(cluster, blocked_by=str(block_file))
     frozen.freeze()
-    hold.unlink()
+    block_file.unlink()
     frozen_at_ms = now_ms()
     cluster.start_worker("heir")
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
@@ -83,17 +83,17 @@ def test_every_job_runs_though_workers_are_killed_one_after_the_other(cluster: C
     finish(ledger)
 
 
-def test_a_worker_that_is_told_to_stop_finishes_what_it_runs(cluster: Cluster) -> None:
-    leaving = cluster.start_worker("leaving")
+def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -> None:
+    stopping = cluster.start_worker("leaving")
     ledger = start_long_runs(cluster, sleep_ms=1_500)
-    assert leaving.terminate() == 0
+    assert stopping.terminate() == 0
     cluster.wait_drained()
     report = ledger.check(ALLOWANCE_MS)
     assert report.extra_runs == 0
     assert ledger.completed() == COUNT
 
 
-def test_a_job_whose_handler_no_worker_has_says_so_and_the_worker_goes_on(cluster: Cluster) -> None:
+def test_a_job_with_an_unknown_handler_says_why_it_waits_and_other_jobs_still_run(cluster: Cluster) -> None:
     cluster.start_worker("worker-1")
     job = job_pb2.Job(handler="nobody.has-this", run_at=timestamp(now_ms()))
     job.retry.max_attempts = 1

@@ -55,14 +55,14 @@ def build_image(directory: Path) -> None:
     output_of("sh", "-c", steps.replace("python -m", f"{sys.executable} -m"), cwd=source)
 
 
-class Stage:
+class Runtime:
     """Starts and stops containers from the image that `build_image` has put into `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.running: dict[str, Process] = {}
         self._network, self._numbers = Namespaces([]), itertools.count(1)
-        self._places: dict[str, tuple[int, str]] = {}
+        self._endpoints: dict[str, tuple[int, str]] = {}
         self._names: dict[str, str] = {}
         for name in ("volumes", "logs"):
             shutil.rmtree(directory / name, ignore_errors=True)
@@ -83,7 +83,7 @@ class Stage:
 
     def start(self, container: Container) -> Process:
         number = next(self._numbers)
-        self._places[container.name] = number, self._network.add(number).rpartition(":")[0]
+        self._endpoints[container.name] = number, self._network.add(number).rpartition(":")[0]
         log = self.directory / "logs" / f"{container.name}.log"
         process = self.running[container.name] = Process(container.name, self.inside(container), log, {})
         process.start()
@@ -93,7 +93,7 @@ class Stage:
         """Returns the arguments that run `command`, or by default the container's command, inside the container."""
         image = dict(pair.split("=") for pair in instructions("ENV")[0].replace("$PATH", "/usr/bin:/bin").split())
         return [
-            *self._network.enter(self._places[container.name][0]),
+            *self._network.enter(self._endpoints[container.name][0]),
             *("unshare", "--mount", "--propagation=private", "sh", "-ec", _ENTER, "sh", str(self.directory)),
             *(str(part) for mount in container.mounts for part in mount),
             *("--", "setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--no-new-privs"),
@@ -102,7 +102,7 @@ class Stage:
         ]
 
     def address(self, container: Container) -> str:
-        return self._places[container.name][1]
+        return self._endpoints[container.name][1]
 
     def publish(self, name: str, container: Container) -> None:
         self._names[name] = self.address(container)
@@ -113,7 +113,7 @@ class Stage:
         process = self.running.pop(container.name)
         if grace_s:
             assert process.terminate(grace_s) == 0
-        self._network.unplug(self._places[container.name][0])
+        self._network.unplug(self._endpoints[container.name][0])
         process.kill()
 
     def close(self) -> None:

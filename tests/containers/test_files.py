@@ -59,6 +59,6 @@ def test_values_override_the_charts_variables_and_its_secret() -> None:
     assert "Secret" not in objects
 
 
-def test_a_size_that_cannot_be_rolled_is_refused() -> None:
+def test_too_few_replicas_for_a_rolling_update_are_refused() -> None:
     with pytest.raises(AssertionError, match="nodes/replicas"):
         rendered({"nodes": {"replicas": 1}})

@@ -19,7 +19,7 @@ import pytest
 
 from tests.cluster.commands import command
 from tests.cluster.namespaces import require_namespaces
-from tests.containers.stage import Container, Stage, build_image, entrypoint
+from tests.containers.stage import Container, Runtime, build_image, entrypoint
 from tests.containers.tools import compose_services, instructions, output_of, rendered
 from tests.waiting import until
 
@@ -42,7 +42,7 @@ for number in itertools.count():
     print("done", flush=True)
 """
 DOMAIN = "jobs-raftsched-nodes.shop.svc.cluster.local"
-PATIENCE_S = 90
+TIMEOUT_S = 90
 
 
 @pytest.fixture(scope="module")
@@ -56,8 +56,8 @@ def image() -> Iterator[Path]:
 
 
 @pytest.fixture
-def stage(image: Path) -> Iterator[Stage]:
-    with closing(Stage(image)) as opened:
+def runtime(image: Path) -> Iterator[Runtime]:
+    with closing(Runtime(image)) as opened:
         (image / "app/app.py").write_text(APPLICATION)
         yield opened
         print(*(f"--- {name}\n{process.tail(15)}" for name, process in opened.running.items()), sep="\n")
@@ -66,8 +66,8 @@ def stage(image: Path) -> Iterator[Stage]:
 class Release:
     """A Helm release. The class does the work of the StatefulSet controller and the kubelet."""
 
-    def __init__(self, stage: Stage, values: dict[str, Any], secrets: dict[str, dict[str, bytes]]) -> None:
-        self.stage, self.objects, self._secrets = stage, rendered(values), secrets
+    def __init__(self, runtime: Runtime, values: dict[str, Any], secrets: dict[str, dict[str, bytes]]) -> None:
+        self.runtime, self.objects, self._secrets = runtime, rendered(values), secrets
         made = self.objects["Secret"]
         secrets[made["metadata"]["name"]] = {key: base64.b64decode(text) for key, text in made["data"].items()}
 
@@ -80,7 +80,7 @@ class Release:
             if (secret := volume.get("secret"))
         }
         mounts = [
-            (self.stage.volume(f"{name}-{one['name']}", files.get(one["name"])), one["mountPath"], mode)
+            (self.runtime.volume(f"{name}-{one['name']}", files.get(one["name"])), one["mountPath"], mode)
             for one in spec["volumeMounts"]
             # A mount on /tmp would hide the runtime's directory, which lies there.
             if one["mountPath"] != "/tmp" and (mode := "ro" if one.get("readOnly") else "rw")
@@ -93,9 +93,9 @@ class Release:
 
     def passes(self, index: int, probe: str) -> bool:
         node = self.node(index)
-        self.stage.running[node.name].require_alive()
+        self.runtime.running[node.name].require_alive()
         (spec,) = self.objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-        get, address = spec[probe]["httpGet"], self.stage.address(node)
+        get, address = spec[probe]["httpGet"], self.runtime.address(node)
         port = next(one["containerPort"] for one in spec["ports"] if one["name"] == get["port"])
         connection = http.client.HTTPConnection(address, port, timeout=spec[probe]["timeoutSeconds"])
         if get["scheme"] == "HTTPS":
@@ -111,79 +111,81 @@ class Release:
     def start(self, *indexes: int) -> None:
         """Starts the nodes, and publishes each one's host name only after its startup probe has passed."""
         for index in indexes:
-            self.stage.start(self.node(index))
+            self.runtime.start(self.node(index))
         for index in indexes:
-            until(lambda index=index: self.passes(index, "startupProbe"), f"node {index} has started", PATIENCE_S)
-            self.stage.publish(f"jobs-raftsched-{index}.{DOMAIN}", self.node(index))
+            until(lambda index=index: self.passes(index, "startupProbe"), f"node {index} has started", TIMEOUT_S)
+            self.runtime.publish(f"jobs-raftsched-{index}.{DOMAIN}", self.node(index))
 
     def wait_ready(self, *indexes: int) -> None:
-        until(lambda: all(self.passes(index, "readinessProbe") for index in indexes), "nodes are ready", PATIENCE_S)
+        until(lambda: all(self.passes(index, "readinessProbe") for index in indexes), "nodes are ready", TIMEOUT_S)
 
 
-def finish(stage: Stage, container: Container) -> None:
-    output = stage.start(replace(container, command=["sh", "-c", '"$@" && echo succeeded', "sh", *container.command]))
-    until(lambda: not output.alive, f"{container.name} ends", PATIENCE_S)
+def finish(runtime: Runtime, container: Container) -> None:
+    output = runtime.start(replace(container, command=["sh", "-c", '"$@" && echo succeeded', "sh", *container.command]))
+    until(lambda: not output.alive, f"{container.name} ends", TIMEOUT_S)
     assert output.tail(1) == "succeeded", output.tail()
 
 
-def wait_for_work(stage: Stage) -> None:
-    sender = stage.running["sender"]
+def wait_for_work(runtime: Runtime) -> None:
+    sender = runtime.running["sender"]
 
     def done() -> int:
         sender.require_alive()
         return sender.log_path.read_text().count("done\n")
 
     before = done()
-    until(lambda: done() > before + 5, "more jobs have run", PATIENCE_S)
+    until(lambda: done() > before + 5, "more jobs have run", TIMEOUT_S)
 
 
 @pytest.mark.parametrize("tls", ["", "certificate"])
-def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(stage: Stage, tmp_path: Path, tls: str) -> None:
+def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(
+    runtime: Runtime, tmp_path: Path, tls: str
+) -> None:
     command("certs", "init", "--dir", tmp_path)
     command("certs", "issue", "nodes", *(f"--host=jobs-raftsched-{n}.{DOMAIN}" for n in (1, 2, 3)), "--dir", tmp_path)
     files = {"ca.crt": "authority.pem", "tls.crt": "nodes.pem", "tls.key": "nodes.key"}
     values = {"tls": {"secretName": tls}, "workers": {"args": ["app:app"]}}
-    release = Release(stage, values, {tls: {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
+    release = Release(runtime, values, {tls: {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
 
     release.start(3)
     assert (release.passes(3, "livenessProbe"), release.passes(3, "readinessProbe")) == (True, False)
     release.start(2, 1)
     release.wait_ready(1, 2, 3)
-    finish(stage, release.container("Job"))
+    finish(runtime, release.container("Job"))
     worker = release.container("Deployment")
-    stage.start(worker)
-    assert "WORKER" in output_of(*stage.inside(worker, "raftsched", "--json", "auth", "whoami"))
+    runtime.start(worker)
+    assert "WORKER" in output_of(*runtime.inside(worker, "raftsched", "--json", "auth", "whoami"))
     for line, refusal in (("raftsched --json job list", "PERMISSION_DENIED"), ("mktemp -p /var/tmp", "Read-only")):
-        assert refusal in output_of(*stage.inside(worker, "sh", "-c", f"! {line} 2>&1"))
+        assert refusal in output_of(*runtime.inside(worker, "sh", "-c", f"! {line} 2>&1"))
     sender = replace(release.container("Job"), name="sender", command=["python", "-c", SENDER])
-    stage.start(sender)
-    wait_for_work(stage)
+    runtime.start(sender)
+    wait_for_work(runtime)
 
     release.objects = rendered(values | {"nodes": {"env": {"RAFTSCHED_RETENTION_MAX_AGE": "7d"}}})
     grace_s = release.objects["StatefulSet"]["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
     for index in (3, 2, 1):
-        stage.stop(release.node(index), grace_s=grace_s)
-        wait_for_work(stage)
+        runtime.stop(release.node(index), grace_s=grace_s)
+        wait_for_work(runtime)
         release.start(index)
         release.wait_ready(index)
-    finish(stage, release.container("Job"))
+    finish(runtime, release.container("Job"))
 
-    stage.stop(release.node(1))
-    shutil.rmtree(stage.volume("StatefulSet-1-data"))
+    runtime.stop(release.node(1))
+    shutil.rmtree(runtime.volume("StatefulSet-1-data"))
     release.start(1)
     release.wait_ready(1, 2, 3)
-    wait_for_work(stage)
+    wait_for_work(runtime)
 
-    stage.stop(sender)
+    runtime.stop(sender)
     for index in (1, 2, 3):
-        stage.stop(release.node(index))
+        runtime.stop(release.node(index))
     release.start(1, 2, 3)
     release.wait_ready(1, 2, 3)
-    stage.start(sender)
-    wait_for_work(stage)
+    runtime.start(sender)
+    wait_for_work(runtime)
 
     def run(line: str) -> str:
-        return output_of(*stage.inside(release.node(1), "bash", "-o", "pipefail", "-c", line))
+        return output_of(*runtime.inside(release.node(1), "bash", "-o", "pipefail", "-c", line))
 
     assert "all nodes have the same state" in run("raftsched cluster verify")
     restore = "raftsched restore - --data /var/lib/raftsched/copy --id 1 --cluster-id copy --json"
@@ -191,7 +193,7 @@ def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(stage: St
     assert jobs > 30
 
 
-def test_the_compose_file_runs_a_job(stage: Stage) -> None:
+def test_the_compose_file_runs_a_job(runtime: Runtime) -> None:
     services = compose_services()
 
     def container(name: str) -> Container:
@@ -201,19 +203,19 @@ def test_the_compose_file_runs_a_job(stage: Stage) -> None:
             *(spec.get("command") or json.loads(instructions("CMD")[0])),
         ]
         mounts = [
-            (stage.volume(one["source"]), one["target"], "ro" if one.get("read_only") else "rw")
+            (runtime.volume(one["source"]), one["target"], "ro" if one.get("read_only") else "rw")
             for one in spec["volumes"]
             if one["type"] == "volume"
         ]
         return Container(name, [word.replace("$$", "$") for word in words], spec.get("environment", {}), mounts)
 
-    finish(stage, container("secrets"))
+    finish(runtime, container("secrets"))
     for name in ("node-1", "node-2", "node-3"):
-        stage.start(container(name))
-        stage.publish(name, container(name))
-    check = stage.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
-    until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", PATIENCE_S)
-    finish(stage, container("worker-token"))
-    stage.start(container("worker"))
-    stage.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
-    wait_for_work(stage)
+        runtime.start(container(name))
+        runtime.publish(name, container(name))
+    check = runtime.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
+    until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", TIMEOUT_S)
+    finish(runtime, container("worker-token"))
+    runtime.start(container("worker"))
+    runtime.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
+    wait_for_work(runtime)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.linearizability.history import with_stale_read
 from tests.linearizability.injector import KINDS
-from tests.linearizability.porcupine import Judge
+from tests.linearizability.porcupine import Porcupine
 from tests.linearizability.recording import Recording, record
 
 
@@ -38,10 +38,10 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     print(f"seed {options.seed}, {options.nodes} nodes, in {directory}", flush=True)
-    judge = Judge(go, directory)
+    porcupine = Porcupine(go, directory)
     recording = record(directory, nodes=options.nodes, seed=options.seed, seconds=60 * options.minutes)
     print_counts(recording)
-    failures = [*recording.failures, *judge_recording(judge, recording, directory, options.seed)]
+    failures = [*recording.failures, *check_recording(porcupine, recording, directory, options.seed)]
     for failure in failures:
         print(f"FAILED: {failure}")
     if failures or options.keep:
@@ -63,9 +63,9 @@ def print_counts(recording: Recording) -> None:
     print("faults:   ", listed(recording.faults, KINDS))
 
 
-def judge_recording(judge: Judge, recording: Recording, directory: Path, seed: int) -> list[str]:
+def check_recording(porcupine: Porcupine, recording: Recording, directory: Path, seed: int) -> list[str]:
     """Checks the history and a copy with one stale read. Prints the checks that pass, and returns the failures."""
-    verdict = judge.check([*recording.calls, *recording.final_reads], directory / "history.jsonl")
+    verdict = porcupine.check([*recording.calls, *recording.final_reads], directory / "history.jsonl")
     if verdict.rejected:
         first = ", ".join(verdict.rejected[:5])
         return [f"Porcupine rejects {len(verdict.rejected):,} parts, first {first}; see {verdict.picture}"]
@@ -75,7 +75,7 @@ def judge_recording(judge: Judge, recording: Recording, directory: Path, seed: i
     if gaps := recording.gaps():
         return [f"the run proves too little: {'; '.join(gaps)}"]
     calls, read = with_stale_read(recording.calls, random.Random(seed))
-    if judge.check([*calls, *recording.final_reads], directory / "stale.jsonl").rejected != [f"job {read.job}"]:
+    if porcupine.check([*calls, *recording.final_reads], directory / "stale.jsonl").rejected != [f"job {read.job}"]:
         return [f"Porcupine does not single out the stale read in stale.jsonl: {read}"]
     print(f"Porcupine rejects a copy in which one read of {read.job} is stale")
     return []

@@ -43,7 +43,7 @@ class Clients:
     def __init__(self, cluster: Cluster, stopwatch: Stopwatch, seed: int) -> None:
         self.calls: list[Call] = []
         # Errors that no fault explains, by their description.
-        self.surprises: Counter[str] = Counter()
+        self.unexpected_errors: Counter[str] = Counter()
         self._cluster = cluster
         self._stopwatch = stopwatch
         self._seed = seed
@@ -78,10 +78,10 @@ class Clients:
             jobs = api.list_jobs()
             return_ns = self._stopwatch.now_ns()
         lacking = {call.job for call in self.calls} - {job.name for job in jobs}
-        answers = [(job.name, OUTCOMES[job.state], job.id) for job in jobs]
-        answers += [(name, "absent", 0) for name in sorted(lacking)]
+        results = [(job.name, OUTCOMES[job.state], job.id) for job in jobs]
+        results += [(name, "absent", 0) for name in sorted(lacking)]
         client = (node - 1) * (1 + READERS_PER_NODE)
-        return [Call(client, node, "read", name, call_ns, return_ns, *answer) for name, *answer in answers]
+        return [Call(client, node, "read", name, call_ns, return_ns, *result) for name, *result in results]
 
     def _loop(self, client: int, node: int, act: Callable[[int, int, random.Random], None], gap_s: float) -> None:
         rng = random.Random(f"{self._seed} client {client}")
@@ -147,5 +147,5 @@ class Clients:
             return "absent"
         if reason and code not in RETRYABLE:
             with self._lock:
-                self.surprises[f"a {kind} failed with {reason}"] += 1
+                self.unexpected_errors[f"a {kind} failed with {reason}"] += 1
         return "unknown"

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 
 from tests.linearizability.history import Stopwatch
 from tests.linearizability.injector import Injector, between
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 Steps = Iterator[float]
 Fault = Callable[[Injector, random.Random], Steps]
@@ -66,11 +66,11 @@ def split(injector: Injector, rng: random.Random) -> Steps:
         yield rng.uniform(*AROUND_AN_ELECTION_S)
 
 
-def shut_one_way(injector: Injector, rng: random.Random) -> Steps:
+def block_one_way(injector: Injector, rng: random.Random) -> Steps:
     """Blocks either all messages to a node or all messages from it."""
     node = yield from _victim(injector, rng, injector.nodes)
-    is_deaf = rng.random() < 0.5
-    links = [(other, node) if is_deaf else (node, other) for other in injector.others(node)]
+    blocks_inbound = rng.random() < 0.5
+    links = [(other, node) if blocks_inbound else (node, other) for other in injector.others(node)]
     with injector.partitioned(links, loses=rng.random() < 0.5):
         yield rng.uniform(*AROUND_AN_ELECTION_S)
 
@@ -124,12 +124,12 @@ def wake_deposed_leader(injector: Injector, rng: random.Random) -> Steps:
 
 
 # An episode may empty only one disk, so these faults empty none.
-FURTHER_FAULTS: tuple[Fault, ...] = (kill, pause, suspend, isolate_leader, split, shut_one_way)
+FURTHER_FAULTS: tuple[Fault, ...] = (kill, pause, suspend, isolate_leader, split, block_one_way)
 MAIN_FAULTS: tuple[Fault, ...] = (
     kill,
     pause,
     isolate_leader,
-    shut_one_way,
+    block_one_way,
     empty_disk,
     deliver_late,
     wake_deposed_leader,
@@ -142,7 +142,7 @@ def inject_faults(injector: Injector, stopwatch: Stopwatch, seed: int, seconds: 
     injector.wait_recovered()
     for round_number in itertools.count():
         for main in rng.sample(MAIN_FAULTS, len(MAIN_FAULTS)):
-            let_last("the calm between two episodes", rng.uniform(0.3, 1.5))
+            sleep_while("the calm between two episodes", rng.uniform(0.3, 1.5))
             if round_number and stopwatch.now_s() >= seconds:
                 return
             further = rng.choices(FURTHER_FAULTS, k=rng.randint(0, 2))

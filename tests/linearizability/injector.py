@@ -46,7 +46,7 @@ class Injector:
         self._clocks = clocks
         self._stopwatch = stopwatch
         self._down: set[int] = set()
-        self._shut: Counter[Link] = Counter()
+        self._blocked: Counter[Link] = Counter()
         self._emptied: int | None = None
 
     def note(self, text: str) -> None:
@@ -70,7 +70,7 @@ class Injector:
     def wait_recovered(self) -> None:
         """Waits until all nodes serve. All faults must have ended."""
         assert not self._down
-        assert not +self._shut
+        assert not +self._blocked
         self.cluster.wait_serving(deadline_s=60)
         self._emptied = None
         self.note("all nodes serve")
@@ -101,7 +101,7 @@ class Injector:
         self._emptied = node
         self.cluster.empty_data_dir(node)
         self.counts["emptied disk"] += 1
-        self.counts["emptied disk in a partition"] += bool(+self._shut)
+        self.counts["emptied disk in a partition"] += bool(+self._blocked)
         self.note(f"emptied disk of node {node}")
 
     @contextmanager
@@ -116,15 +116,15 @@ class Injector:
         self.counts["one-way partition"] += any((other, one) not in links for one, other in links)
         self.counts["isolated leader"] += set(links) == between([self.leader], self.others(self.leader))
         self.note(words)
-        self._shut.update(links)
+        self._blocked.update(links)
         for link in links:
-            self.cluster.links.hold(*link)
+            self.cluster.links.stall(*link)
             if loses:
                 self.cluster.links.break_connections(*link)
         yield
-        self._shut.subtract(links)
+        self._blocked.subtract(links)
         for link in links:
-            if not self._shut[link]:
+            if not self._blocked[link]:
                 self.cluster.links.release(*link)
         self.note(f"end of {words}")
 

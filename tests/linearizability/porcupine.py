@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.linearizability.history import Call, write_history
-from tests.waiting import PATIENCE
+from tests.waiting import TIMEOUT_SCALE
 
 SOURCE = Path(__file__).with_name("checker")
-PART_LIMIT_S = 10 * PATIENCE
-HISTORY_LIMIT_S = 300 * PATIENCE
+PART_LIMIT_S = 10 * TIMEOUT_SCALE
+HISTORY_LIMIT_S = 300 * TIMEOUT_SCALE
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class Verdict:
         return self.accepted > 0 and not self.rejected and not self.undecided
 
 
-class Judge:
+class Porcupine:
     """The Go program, compiled into `directory`. The first build downloads Porcupine."""
 
     def __init__(self, go: str, directory: Path) -> None:

@@ -72,6 +72,6 @@ def record(directory: Path, *, nodes: int, seed: int, seconds: float) -> Recordi
             failures.append(f"the run broke off after {stopwatch.now_s():.1f} s: {error}")
         finally:
             (directory / "faults.log").write_text("".join(f"{line}\n" for line in injector.log))
-    failures += [f"{surprise} ({count} times)" for surprise, count in clients.surprises.items()]
+    failures += [f"{description} ({count} times)" for description, count in clients.unexpected_errors.items()]
     lasted_s = max((call.return_ns for call in clients.calls), default=0) / 1e9
     return Recording(lasted_s, clients.calls, final_reads, injector.counts, failures)

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.linearizability.__main__ import judge_recording
+from tests.linearizability.__main__ import check_recording
 from tests.linearizability.history import Call, with_stale_read
 from tests.linearizability.injector import KINDS
-from tests.linearizability.porcupine import SOURCE, Judge
+from tests.linearizability.porcupine import SOURCE, Porcupine
 from tests.linearizability.recording import Recording
 from tests.programs import require_program
 
@@ -60,47 +60,47 @@ def history(text: str) -> list[Call]:
 
 
 @pytest.fixture(scope="module")
-def judge(tmp_path_factory: pytest.TempPathFactory) -> Judge:
-    return Judge(require_program("go"), tmp_path_factory.mktemp("judge"))
+def porcupine(tmp_path_factory: pytest.TempPathFactory) -> Porcupine:
+    return Porcupine(require_program("go"), tmp_path_factory.mktemp("judge"))
 
 
 @pytest.mark.parametrize("case", ACCEPTED)
-def test_a_linearizable_history_is_accepted(judge: Judge, tmp_path: Path, case: str) -> None:
-    assert judge.check(history(ACCEPTED[case]), tmp_path / "history.jsonl").is_linearizable
+def test_a_linearizable_history_is_accepted(porcupine: Porcupine, tmp_path: Path, case: str) -> None:
+    assert porcupine.check(history(ACCEPTED[case]), tmp_path / "history.jsonl").is_linearizable
 
 
 @pytest.mark.parametrize("case", REJECTED)
-def test_a_wrong_history_is_rejected_with_a_picture(judge: Judge, tmp_path: Path, case: str) -> None:
+def test_a_wrong_history_is_rejected_with_a_picture(porcupine: Porcupine, tmp_path: Path, case: str) -> None:
     text, part = REJECTED[case]
-    verdict = judge.check(history(f"create other 0 1 scheduled 9; {text}"), tmp_path / "history.jsonl")
+    verdict = porcupine.check(history(f"create other 0 1 scheduled 9; {text}"), tmp_path / "history.jsonl")
     assert not verdict.is_linearizable
     assert verdict.rejected == [part]
     assert "node " in verdict.picture.read_text()
 
 
-def test_an_empty_history_is_no_pass(judge: Judge, tmp_path: Path) -> None:
-    assert not judge.check([], tmp_path / "history.jsonl").is_linearizable
+def test_an_empty_history_is_no_pass(porcupine: Porcupine, tmp_path: Path) -> None:
+    assert not porcupine.check([], tmp_path / "history.jsonl").is_linearizable
 
 
-def test_a_search_that_runs_out_of_time_is_no_pass(judge: Judge, tmp_path: Path) -> None:
+def test_a_search_that_runs_out_of_time_is_no_pass(porcupine: Porcupine, tmp_path: Path) -> None:
     # Porcupine tries every subset of the cancels before it can reject the read.
     calls = history("; ".join([CREATE, *["cancel a 2 3 unknown"] * 60, "read a 4 5 absent"]))
-    verdict = judge.check(calls, tmp_path / "history.jsonl", part_limit_s=0.05)
+    verdict = porcupine.check(calls, tmp_path / "history.jsonl", part_limit_s=0.05)
     assert verdict.undecided == "job a"
     assert not verdict.is_linearizable
 
 
-def test_any_read_that_is_made_stale_is_rejected(judge: Judge, tmp_path: Path) -> None:
+def test_any_read_that_is_made_stale_is_rejected(porcupine: Porcupine, tmp_path: Path) -> None:
     copies = {read: calls for calls, read in (with_stale_read(history(GOOD), random.Random(n)) for n in range(20))}
     assert {read.outcome for read in copies} == {"absent", "scheduled"}
     for calls in copies.values():
-        assert judge.check(calls, tmp_path / "history.jsonl").rejected == ["job a"]
+        assert porcupine.check(calls, tmp_path / "history.jsonl").rejected == ["job a"]
 
 
-def test_a_run_fails_with_a_lost_job_too_few_calls_or_a_missing_fault(judge: Judge, tmp_path: Path) -> None:
+def test_a_run_fails_with_a_lost_job_too_few_calls_or_a_missing_fault(porcupine: Porcupine, tmp_path: Path) -> None:
     def failures(**changes: object) -> str:
         recording = Recording(0.1, history(GOOD), [], Counter(KINDS), [])
-        return "\n".join(judge_recording(judge, dataclasses.replace(recording, **changes), tmp_path, seed=1))
+        return "\n".join(check_recording(porcupine, dataclasses.replace(recording, **changes), tmp_path, seed=1))
 
     assert failures() == ""
     assert "job a" in failures(final_reads=history("read a 8 9 absent"))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.cluster.processes import Process
 from tests.linearizability.suspension import MonotonicClock
-from tests.waiting import let_last, until
+from tests.waiting import sleep_while, until
 
 PRINT_TIMES = """
 import time
@@ -27,7 +27,7 @@ def test_the_monotonic_clock_loses_the_time_of_a_suspension_and_never_goes_back(
     try:
         until(times, "the process prints")
         with clock.suspended(process):
-            let_last("the suspension", 0.3)
+            sleep_while("the suspension", 0.3)
             woke_s = time.monotonic()
         until(lambda: sum(real_s > woke_s for _, real_s in times()) > 1, "the process prints again")
     finally:

@@ -15,9 +15,9 @@ from golden import Log, replayed
 from raftsched.state.machine import Machine
 
 # Longer logs are cut, so that all of them replay in seconds.
-MOST_BYTES = 150_000
-MOST_CASES_OF_A_TEST = 6
-MOST_LOGS_OF_A_CASE = 2
+MAX_BYTES = 150_000
+MAX_CASES_PER_TEST = 6
+MAX_LOGS_PER_CASE = 2
 
 _cases: Counter[str] = Counter()
 _logs: list[Log] = []
@@ -47,7 +47,7 @@ def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyP
     """Captures a test's longest histories. Digests distinguish the histories of several state machines in one test."""
     test = request.node.nodeid.partition("[")[0]
     _cases[test] += 1
-    if _cases[test] > MOST_CASES_OF_A_TEST:
+    if _cases[test] > MAX_CASES_PER_TEST:
         pytest.skip("enough cases of this test")
     # The key is the level and the digest that a history leads to.
     histories: dict[tuple[int, bytes], _History] = {}
@@ -56,7 +56,7 @@ def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyP
     def capturing(machine: Machine, index: int, term: int, entry: bytes) -> object:
         before = histories.get((machine.level, machine.digest)) if machine.applied_index else _History(machine.level)
         effects = apply_entry(machine, index, term, entry)
-        if before is not None and (size_bytes := before.size_bytes + len(entry)) <= MOST_BYTES:
+        if before is not None and (size_bytes := before.size_bytes + len(entry)) <= MAX_BYTES:
             after = _History(before.first_level, before, entry, term, size_bytes)
             histories.setdefault((machine.level, machine.digest), after)
         return effects
@@ -66,7 +66,7 @@ def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyP
     continued = {history.before for history in histories.values()}
     whole = [history for history in histories.values() if history not in continued]
     whole.sort(key=lambda history: history.size_bytes, reverse=True)
-    for number, history in enumerate(whole[:MOST_LOGS_OF_A_CASE], 1):
+    for number, history in enumerate(whole[:MAX_LOGS_PER_CASE], 1):
         _logs.append(history.log(f"{request.node.nodeid[:200]} #{number}"))
 
 

@@ -7,10 +7,10 @@ from tests.checker import Accepted, Run, check
 from tests.cluster.ledger import recorded_job
 from tests.cluster.processes import Process, now_ms
 from tests.released.mixed import NEW, MixedCluster
-from tests.waiting import PATIENCE, until
+from tests.waiting import TIMEOUT_SCALE, until
 
 # The longest delay from due time to start. It covers an election, a lease lost with its node, and a busy machine.
-ALLOWANCE_MS = int(60_000 * PATIENCE)
+ALLOWANCE_MS = int(60_000 * TIMEOUT_SCALE)
 
 
 class Load:

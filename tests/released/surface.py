@@ -108,7 +108,7 @@ def command_line() -> dict[str, object]:
 
     found: dict[str, object] = {}
 
-    def walk(command: click.Command, path: str) -> None:
+    def visit(command: click.Command, path: str) -> None:
         found[f"command {path}"] = "command"
         for parameter in command.params:
             if isinstance(parameter, click.Option):
@@ -126,9 +126,9 @@ def command_line() -> dict[str, object]:
             for name in command.list_commands(context):
                 child = command.get_command(context, name)
                 assert child is not None
-                walk(child, f"{path} {name}")
+                visit(child, f"{path} {name}")
 
-    walk(main, "raftsched")
+    visit(main, "raftsched")
     return found
 
 

@@ -93,11 +93,11 @@ async def test_a_repeated_create_gives_the_same_jobs(client: Client) -> None:
 
 @pytest.mark.parametrize("numbers", [(1, 2), (2, 1)])
 async def test_a_create_is_repeated_on_a_node_of_the_other_release(mixed: MixedCluster, numbers: tuple) -> None:
-    answers = []
+    responses = []
     for number in numbers:
         async with Client([mixed.addresses[number]], namespace=f"first-on-{numbers[0]}") as client:
-            answers.append(await create_in_every_form(client))
-    assert answers[0] == answers[1]
+            responses.append(await create_in_every_form(client))
+    assert responses[0] == responses[1]
 
 
 async def test_an_update_keeps_the_parts_that_it_does_not_name(client: Client) -> None:

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 SECRET = "0123456789abcdef" * 2
 
 
-def test_an_old_node_stays_until_the_secret_is_demanded(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
+def test_an_old_node_stays_until_the_secret_is_required(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
     file = tmp_path / "cluster.secret"
     file.write_text(f"{SECRET}\nnone\n")
     cluster.install(1, old)

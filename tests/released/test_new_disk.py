@@ -26,7 +26,7 @@ def replace_disk(cluster: MixedCluster, number: int) -> None:
 
 
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
-def test_it_gives_an_old_leader_no_quorum_until_it_has_heard_from_the_third_node(
+def test_an_emptied_node_gives_an_old_leader_no_quorum_until_it_reaches_the_third_node(
     cluster: MixedCluster, old: str
 ) -> None:
     cluster.start_all(old)
@@ -37,15 +37,15 @@ def test_it_gives_an_old_leader_no_quorum_until_it_has_heard_from_the_third_node
     replace_disk(cluster, emptied)
     until(lambda: (status := cluster.status(emptied)) and list(status.waits_for) == [third], "it waits for the third")
     until(lambda: not any(status.has_quorum for status in cluster.statuses().values()), "there is no quorum")
-    told = command("cluster", "status", nodes=[cluster.addresses[emptied]], exit_code=5).output
-    assert f"waits for node {third}" in " ".join(told.split())
-    cluster.links.mend_all()
+    output = command("cluster", "status", nodes=[cluster.addresses[emptied]], exit_code=5).output
+    assert f"waits for node {third}" in " ".join(output.split())
+    cluster.links.heal_all()
     cluster.wait_serving()
     assert cluster.api.get(job_id).id == job_id
 
 
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
-def test_it_recovers_by_an_old_leader_that_commits_without_it(cluster: MixedCluster, old: str) -> None:
+def test_an_emptied_node_recovers_from_an_old_leader_that_commits_without_it(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
     leader = cluster.leader()
     emptied, third = (number for number in cluster.nodes if number != leader)

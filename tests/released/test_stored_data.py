@@ -27,15 +27,17 @@ def _keep_history(cluster: MixedCluster) -> None:
 
 # Breakable links route peer traffic to this test's ports, whatever addresses the recorded membership has.
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
-def test_data_directories_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
+def test_data_directories_of_killed_nodes_open_without_loss(
+    release: Released, cluster: MixedCluster, tmp_path: Path
+) -> None:
     directories = release.extract("data", tmp_path)
     for number in cluster.nodes:
         shutil.move(directories / f"node-{number}", cluster.data_dir(number))
     cluster.start_all(NEW)
-    require_whole(release.document("facts"), cluster)
+    require_intact(release.document("facts"), cluster)
 
 
-def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
+def test_a_backup_is_restored_without_loss(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
     backup = tmp_path / "cluster.backup"
     backup.write_bytes(release.unpacked("cluster.backup"))
     for number in cluster.nodes:
@@ -44,19 +46,19 @@ def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tm
     facts = release.document("facts")
     # A restore invalidates all positions in the change feed, so the events are not compared.
     facts["found"].pop("events", None)
-    require_whole(facts, cluster)
+    require_intact(facts, cluster)
 
 
-def require_whole(facts: dict, cluster: MixedCluster) -> None:
+def require_intact(facts: dict, cluster: MixedCluster) -> None:
     cluster.wait_level(levels.HIGHEST)
-    asyncio.run(_read_and_go_on(facts, list(cluster.addresses.values())))
+    asyncio.run(_read_and_resume(facts, list(cluster.addresses.values())))
     cluster.wait_equal_digests()
 
 
-async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
+async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
     async with Client(addresses) as client, asyncio.timeout(2 * DEADLINE_S):
         assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
-        await _ask_as_on_call(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
+        await _search_and_explain(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
         # The stored workflow waits for a worker of this queue.
         app = Worker(addresses, queues=["unserved", "default"])
         app.handler("ok")(stored.ok)
@@ -74,7 +76,7 @@ async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
         await serving
 
 
-async def _ask_as_on_call(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:
+async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:
     """Checks that searches and explanations cover the rows that were written before their indexes existed."""
     assert [one.job_id async for one in client.find_executions(error_class="PermanentError")] == [jobs["dead letter"]]
     assert {one.id async for one in client.workflows()} == set(workflows.values())

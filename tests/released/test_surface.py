@@ -54,7 +54,7 @@ A, B = ["a", "POSITIONAL_OR_KEYWORD", ""], ["b", "POSITIONAL_OR_KEYWORD", "1"]
         ("bases E", ["E", "ValueError"], ["E"], True),
     ],
 )
-def test_breaks_are_told_from_additions(name: str, old: object, new: object, is_break: bool) -> None:
+def test_breaking_changes_are_distinguished_from_additions(name: str, old: object, new: object, is_break: bool) -> None:
     assert bool(breaks({"part": {name: old}}, {"part": {name: new}})) == is_break
 
 

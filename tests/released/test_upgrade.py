@@ -27,7 +27,7 @@ from tests.waiting import DEADLINE_S, until
 pytestmark = pytest.mark.cluster
 
 BEFORE = PREVIOUS.level
-HOLD = "--upgrade-hold"
+PIN_LEVEL = "--upgrade-hold"
 
 
 @pytest.mark.parametrize("leader_goes", ["first", "last"])
@@ -66,19 +66,19 @@ def test_either_release_leads_the_other_under_load(cluster: MixedCluster, releas
     load.finish()
 
 
-def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedCluster, old: str) -> None:
+def test_a_pinned_level_allows_the_rollback_of_one_node_and_of_all(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
     cluster.wait_level(BEFORE)
     load = Load(cluster, old, per_second=100)
-    cluster.replace(1, NEW, HOLD)
-    assert held_back_by(cluster) == [
+    cluster.replace(1, NEW, PIN_LEVEL)
+    assert upgrade_blockers(cluster) == [
         "node 1 has [upgrade] hold = true",
         *(f"node {number} runs raftsched {PREVIOUS}" for number in (2, 3)),
     ]
     cluster.replace(2, NEW)
     cluster.replace(3, NEW)
     load.wait_progress()
-    assert held_back_by(cluster) == ["node 1 has [upgrade] hold = true"]
+    assert upgrade_blockers(cluster) == ["node 1 has [upgrade] hold = true"]
     cluster.replace(3, old, kill=True)
     cluster.operate("verify")
     cluster.replace(2, old)
@@ -89,14 +89,16 @@ def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedC
 
 @pytest.mark.parametrize("cluster", [{"log_keep_entries": 16}], indirect=True)
 @pytest.mark.parametrize("joining", ["new", "old"])
-def test_an_empty_node_is_filled_by_nodes_of_the_other_release(cluster: MixedCluster, old: str, joining: str) -> None:
+def test_an_empty_node_installs_a_snapshot_from_the_other_release(
+    cluster: MixedCluster, old: str, joining: str
+) -> None:
     # Pinning the level from the start would keep the cluster at level 1.
     for number in cluster.nodes if joining == "new" else [1]:
         cluster.install(number, old)
     cluster.start()
     cluster.wait_level(BEFORE)
     if joining == "old":
-        cluster.replace(1, NEW, HOLD)
+        cluster.replace(1, NEW, PIN_LEVEL)
     job = recorded_job("waits")
     job.run_at.CopyFrom(timestamp(now_ms() + 3_600_000))
     until(
@@ -121,9 +123,9 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(
     assert node.terminate() == 0
     cluster.install(3, old)
     needed = RELEASE_OF_LEVEL[HIGHEST]
-    told = f"has format {format_of_level(HIGHEST)}" if release == FIRST else f"install raftsched {needed} or later"
+    expected = f"has format {format_of_level(HIGHEST)}" if release == FIRST else f"install raftsched {needed} or later"
     refusal = refusal_to_start(cluster, 3)
-    assert told in refusal
+    assert expected in refusal
     assert ("this is no damage" if release == FIRST else "the directory is not damaged") in refusal
 
     cluster.empty_data_dir(3)
@@ -139,7 +141,7 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
 @pytest.mark.parametrize("release", [FIRST, pytest.param(PREVIOUS, marks=pytest.mark.soak)], ids=str)
-def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
+def test_an_old_node_stops_at_an_unapplied_level_change_in_its_log(
     cluster: MixedCluster, release: Released, old: str, tmp_path: Path
 ) -> None:
     node, state = cluster.nodes[2], cluster.data_dir(2) / "state"
@@ -160,8 +162,8 @@ def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
     ended = subprocess.run(node.command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert ended.returncode != 0
     needed = RELEASE_OF_LEVEL[release.level + 1]
-    told = "is of a kind that this version does not know: 03" if release == FIRST else f"install raftsched {needed}"
-    assert told in ended.stderr
+    expected = "is of a kind that this version does not know: 03" if release == FIRST else f"install raftsched {needed}"
+    assert expected in ended.stderr
     cluster.replace(2, NEW, kill=True)
     cluster.wait_level(HIGHEST)
     cluster.wait_equal_digests()
@@ -185,14 +187,14 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
     cluster.start()
     cluster.wait_level(BEFORE)
     cluster.operate("transfer", 3)
-    told = f"node 3 runs raftsched {PREVIOUS} and keeps the cluster at level {BEFORE}"
-    until(lambda: [alarm[: len(told)] for alarm in alarms(cluster)] == [told], "an alarm names the node")
+    expected = f"node 3 runs raftsched {PREVIOUS} and keeps the cluster at level {BEFORE}"
+    until(lambda: [alarm[: len(expected)] for alarm in alarms(cluster)] == [expected], "an alarm names the node")
     shown = cluster.operate("status")
     for text in (VERSION, str(PREVIOUS), f"{BEFORE} of {HIGHEST}", "upgrade blocked"):
         assert text in shown
     # The old command line reads the new alarm, and restores a backup that a new node made at the old level.
     old_command = ("-m", "raftsched.cli.main")
-    assert told in PREVIOUS.run(*old_command, "--json", "cluster", "status", "--node", cluster.addresses[1])
+    assert expected in PREVIOUS.run(*old_command, "--json", "cluster", "status", "--node", cluster.addresses[1])
     backup = tmp_path / "backup"
     PREVIOUS.run(*old_command, "cluster", "backup", backup, "--node", cluster.addresses[1])
     PREVIOUS.run(*old_command, "restore", backup, "--data", tmp_path / "restored", "--id=1", "--cluster-id=other")
@@ -211,7 +213,7 @@ def refusal_to_start(cluster: MixedCluster, number: int) -> str:
     return ended.stderr
 
 
-def held_back_by(cluster: MixedCluster) -> list[str]:
+def upgrade_blockers(cluster: MixedCluster) -> list[str]:
     def once_connected() -> list[str] | None:
         obstacles = _cluster_status(cluster)["level_held_back_by"]
         return None if "not connected" in str(obstacles) else obstacles

@@ -46,12 +46,12 @@ def test_a_peer_that_could_not_be_measured_is_named_with_the_reason() -> None:
     assert text.count("peer: could not be installed: npm is not there") == 1
 
 
-def test_ratios_are_left_out_without_a_run_of_our_own() -> None:
+def test_ratios_are_omitted_without_a_run_of_raftsched() -> None:
     systems = with_ratios({"raftsched": {"errors": ["failed"]}, "peer": system(10)}, "raftsched")
     assert "times_as_fast" not in systems["peer"]
 
 
-def test_what_cannot_be_installed_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_installer_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(packages.CACHE_VARIABLE, str(tmp_path / "cache"))
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(CannotInstall, match=r"node is not there"):
@@ -60,7 +60,9 @@ def test_what_cannot_be_installed_is_said(tmp_path: Path, monkeypatch: pytest.Mo
         packages.unpacked("server", ["server-1"], "usr/bin")
 
 
-def test_what_is_installed_in_the_wanted_version_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_package_in_the_wanted_version_is_not_installed_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv(packages.CACHE_VARIABLE, str(tmp_path))
     (tmp_path / "pip-peer").mkdir()
     (tmp_path / "pip-peer" / "installed.txt").write_text("package==1.0.0\n")
@@ -82,7 +84,7 @@ def test_starts_that_workers_noted_are_counted_and_read(tmp_path: Path) -> None:
     assert list(read_noted_starts(tmp_path)) == [0.0, 0.0, 0.0]
 
 
-def test_a_peer_gets_every_job_of_a_mixed_midnight(tmp_path: Path) -> None:
+def test_a_peer_gets_every_job_of_a_mixed_workload(tmp_path: Path) -> None:
     write_mixed(Load(due=50, registered=200), tmp_path / "jobs")
     handlers, names, priorities, _, due = zip(
         *map(json.loads, (tmp_path / "jobs").read_text().splitlines()), strict=True

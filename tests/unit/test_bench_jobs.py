@@ -59,7 +59,7 @@ def test_due_jobs_are_spread_over_the_batches() -> None:
     assert all(abs(due - size / 5) <= 1 for size, (due,) in portions)
 
 
-def test_jobs_that_are_due_together_are_their_share_of_as_many_batches_as_that_takes() -> None:
+def test_due_jobs_take_the_given_fraction_of_as_many_batches_as_they_need() -> None:
     portions = list(_portions(100_000, [Due(1, 3_000, share=0.1), Due(2, 100)]))
     assert [due for _, (due, _) in portions] == [0, 0, 0, 1_000, 0, 0, 1_000, 0, 0, 1_000]
     assert [due for _, (_, due) in portions] == [10] * 10
@@ -105,7 +105,7 @@ def test_an_occurrence_without_a_start_is_missed() -> None:
     assert occurrences(scheduled_ms, 1_000, 3_000, 2, [2_500]) == 1
 
 
-def test_the_time_of_this_process_is_its_threads() -> None:
+def test_the_cpu_time_of_threads_is_measured() -> None:
     end = sum(os.times()[:2]) + 0.05
     while sum(os.times()[:2]) < end:
         pass

@@ -22,7 +22,7 @@ def test_percentiles_are_values_that_occurred() -> None:
     assert spread_ms(reversed(hundred)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
 
 
-def test_commits_are_counted_beside_the_process_that_makes_them(tmp_path: Path) -> None:
+def test_lmdb_commits_are_counted_from_the_files(tmp_path: Path) -> None:
     directory = tmp_path / "node" / "log"
     directory.mkdir(parents=True)
     with lmdb.open(str(directory), lib_version=0) as environment:
@@ -58,6 +58,6 @@ def test_confirmations_of_several_workers_are_added_up_in_order_of_time(tmp_path
     assert worker_log.read_confirmations(tmp_path) == [(1.0, 10), (2.0, 15), (3.0, 35), (4.0, 36)]
 
 
-def test_a_drain_curve_is_a_picture(tmp_path: Path) -> None:
+def test_a_throughput_curve_is_drawn_as_a_png(tmp_path: Path) -> None:
     draw(tmp_path / "curve.png", "title", {"started": [(0.1, 1), (0.5, 2)], "nothing": []})
     assert (tmp_path / "curve.png").read_bytes().startswith(b"\x89PNG")

@@ -21,7 +21,7 @@ from bench.support.stages import (
 from bench.support.trend import growth_per_minute
 
 CORE = "Core._run (raftsched/node/core.py:229)"
-SETTLE = "apply_ack (raftsched/state/commands/acknowledge.py:55)"
+ACK = "apply_ack (raftsched/state/commands/acknowledge.py:55)"
 GET_MANY = "Writer.get_many (raftsched/store/writer.py:47)"
 
 
@@ -30,7 +30,7 @@ def test_a_spread_is_of_values_that_occurred() -> None:
     assert math.isnan(spread(np.empty(0))["p50"])
 
 
-def test_of_an_execution_that_ran_twice_the_first_start_counts() -> None:
+def test_only_the_first_start_of_an_execution_counts() -> None:
     ids, starts = first_starts(np.array([7, 3, 7]), np.array([5.0, 2.0, 1.0]))
     assert (ids.tolist(), starts.tolist()) == ([3, 7], [2.0, 1.0])
 
@@ -48,7 +48,7 @@ def test_the_oldest_started_last_is_displaced_by_all_others() -> None:
     assert order["of"] == 4
 
 
-def test_an_even_drain_is_flat_and_a_slow_end_is_seen() -> None:
+def test_even_throughput_is_flat_and_a_slow_end_is_detected() -> None:
     even = flatness([(second / 10, second * 10) for second in range(1, 101)], 1_000)
     assert even["per_s_by_tenth"] == [100] * 10
     assert (even["slowest_to_median"], even["last_to_median"]) == (1.0, 1.0)
@@ -80,9 +80,9 @@ def test_samples_are_read_with_their_threads() -> None:
 @pytest.mark.parametrize(
     ("frames", "stage", "kind"),
     [
-        ([CORE, SETTLE, GET_MANY, "cursor_get_multi (cpython.c:3434)", "mdb_cursor_get (mdb.c:9)"], "ack", "LMDB"),
-        ([CORE, SETTLE], "ack", "Python"),
-        ([CORE, SETTLE, GET_MANY, "_PyEval_EvalFrameDefault (libpython3.11.so)"], "ack", "Python"),
+        ([CORE, ACK, GET_MANY, "cursor_get_multi (cpython.c:3434)", "mdb_cursor_get (mdb.c:9)"], "ack", "LMDB"),
+        ([CORE, ACK], "ack", "Python"),
+        ([CORE, ACK, GET_MANY, "_PyEval_EvalFrameDefault (libpython3.11.so)"], "ack", "Python"),
         (
             [CORE, "Writer.take_digest (raftsched/store/writer.py:9)", "update (blake2b.c:1)"],
             "digest",
@@ -107,14 +107,14 @@ def test_a_stack_counts_to_its_innermost_known_stage(frames: list[str], stage: s
 def test_a_thread_that_waits_for_a_lock_or_the_network_is_not_at_work() -> None:
     assert is_waiting(["select (selectors.py:468)", "epoll_wait (libc.so.6)"])
     assert is_waiting([CORE, "get (queue.py:1)", "PyThread_acquire_lock_timed (libpython3.11.so)", "0x7f (libc.so.6)"])
-    assert not is_waiting([CORE, SETTLE])
+    assert not is_waiting([CORE, ACK])
     assert not is_waiting([CORE, "Store.commit (raftsched/store/environment.py:1)", "fdatasync (libc.so.6)"])
 
 
 def test_the_time_of_a_thread_is_divided_among_its_samples() -> None:
     samples = list(
         parse_samples(
-            f"thread (1): x;{CORE};{SETTLE} 3\n"
+            f"thread (1): x;{CORE};{ACK} 3\n"
             f"thread (1): x;{CORE};apply_fire (raftsched/state/commands/fire.py:1) 1\n"
             f"thread (1): x;{CORE};Machine.commit (raftsched/state/machine.py:1);fdatasync (libc.so.6) 50\n"
             "thread (1): x;select (selectors.py:1);epoll_wait (libc.so.6) 900\n"

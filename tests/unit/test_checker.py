@@ -168,7 +168,7 @@ def test_attempts_of_one_occurrence_are_not_extra() -> None:
     checked([Accepted("a", [1_000])], runs, lost_leases={}).require_clean()
 
 
-def test_an_expected_skip_stands_for_its_targets() -> None:
+def test_an_expected_skip_fulfils_its_targets() -> None:
     job = Accepted("a", [1_000, 2_000, 3_000, 4_000], expected_skips=frozenset({"OVERLAP", "CATCH_UP"}))
     skips = [Skip("a", 1_000, 1_000, 1, "OVERLAP"), Skip("a", 3_000, 4_000, 2, "CATCH_UP")]
     report = checked([job], [named("a", 2_000)], skips=skips)
@@ -234,19 +234,19 @@ def test_any_single_run_taken_away_is_missed(targets: list[int], data: st.DataOb
     assert [finding.kind for finding in report.findings] == [Kind.UNMATCHED_TARGET]
 
 
-def test_a_run_that_was_put_off_is_no_extra_run_and_fulfils_nothing() -> None:
-    put_off = replace(named("a", 1_000, token=1), succeeded=False, put_off=True)
-    report = checked([Accepted("a", [1_000])], [put_off, named("a", 1_000, delay_ms=500, token=2)], lost_leases={})
+def test_a_snoozed_run_is_no_extra_run_and_fulfils_no_target() -> None:
+    snoozed = replace(named("a", 1_000, token=1), succeeded=False, snoozed=True)
+    report = checked([Accepted("a", [1_000])], [snoozed, named("a", 1_000, delay_ms=500, token=2)], lost_leases={})
     report.require_clean()
     assert report.extra_runs == 0
-    assert checked([Accepted("a", [1_000])], [put_off]).kinds == {Kind.UNMATCHED_TARGET}
+    assert checked([Accepted("a", [1_000])], [snoozed]).kinds == {Kind.UNMATCHED_TARGET}
 
 
-def test_a_range_of_skipped_ticks_does_not_hold_what_is_beside_the_schedule() -> None:
+def test_a_range_of_skipped_ticks_covers_no_target_outside_the_schedule() -> None:
     job = Accepted(
         "a",
         [1_000, 1_500, 2_000],
-        beside_schedule_ms=frozenset({1_500}),
+        non_tick_ms=frozenset({1_500}),
         expected_skips=frozenset({"CATCH_UP"}),
     )
     skip = Skip("a", 1_000, 2_000, 2, "CATCH_UP")
@@ -254,7 +254,7 @@ def test_a_range_of_skipped_ticks_does_not_hold_what_is_beside_the_schedule() ->
     assert Kind.UNMATCHED_TARGET in checked([job], [], skips=[skip]).kinds
 
 
-def test_what_was_skipped_may_run_once_somebody_asks_for_it() -> None:
+def test_a_skipped_tick_may_run_in_a_backfill() -> None:
     job = Accepted("a", [1_000], backfilled_ms=frozenset({1_000}), expected_skips=frozenset({"CATCH_UP"}))
     skip = Skip("a", 1_000, 1_000, 1, "CATCH_UP")
     checked([job], [named("a", 1_000)], skips=[skip]).require_clean()

@@ -10,7 +10,7 @@ from tests.cluster.processes import free_ports
 from tests.waiting import DEADLINE_S, until
 
 
-def test_a_cut_link_delivers_nothing_until_it_is_mended() -> None:
+def test_a_cut_link_delivers_nothing_until_it_is_healed() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         addresses = {1: f"127.0.0.1:{free_ports(1)[0]}", 2: f"127.0.0.1:{server.getsockname()[1]}"}
         echo = threading.Thread(target=_echo, args=(server,))
@@ -21,19 +21,19 @@ def test_a_cut_link_delivers_nothing_until_it_is_mended() -> None:
             connection.sendall(b"a")
             assert connection.recv(10) == b"a"
             links.cut(2, 1)
-            until(lambda: not links.is_mended(1, 2), "it is cut")
+            until(lambda: not links.is_forwarding(1, 2), "it is cut")
             connection.settimeout(0.2)
             connection.sendall(b"b")
             with pytest.raises(TimeoutError):
                 connection.recv(10)
-            links.mend_all()
+            links.heal_all()
             connection.settimeout(5)
             assert connection.recv(10) == b"b"
         echo.join()
         links.close()
 
 
-def test_one_direction_is_held_and_its_broken_connections_lose_their_messages() -> None:
+def test_one_direction_is_stalled_and_its_broken_connections_lose_their_messages() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         links = Links({1: f"127.0.0.1:{free_ports(1)[0]}", 2: f"127.0.0.1:{server.getsockname()[1]}"})
         host, port = links.address(1, 2).split(":")
@@ -44,32 +44,32 @@ def test_one_direction_is_held_and_its_broken_connections_lose_their_messages() 
             accepted.settimeout(5)
             connection.sendall(b"a")
             assert accepted.recv(10) == b"a"
-            links.hold(1, 2)
-            until(lambda: not links.is_mended(1, 2), "the link holds")
-            assert links.is_mended(2, 1)
+            links.stall(1, 2)
+            until(lambda: not links.is_forwarding(1, 2), "the link holds")
+            assert links.is_forwarding(2, 1)
             connection.sendall(b"lost")
             links.break_connections(1, 2)
             assert accepted.recv(10) == b""
             links.release(1, 2)
-            until(lambda: links.is_mended(1, 2), "the link is released")
+            until(lambda: links.is_forwarding(1, 2), "the link is released")
         links.close()
 
 
-def test_lost_answers_never_arrive_though_what_was_asked_did_and_new_connections_work() -> None:
+def test_a_route_delivers_requests_drops_responses_and_accepts_new_connections() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         routes = Routes({1: f"127.0.0.1:{server.getsockname()[1]}"})
         host, port = routes.addresses[0].split(":")
         with socket.create_connection((host, int(port)), timeout=DEADLINE_S) as connection:
             accepted, _ = server.accept()
             with accepted:
-                routes.hold_answers()
+                routes.stall_responses()
                 connection.sendall(b"asked")
                 assert accepted.recv(10) == b"asked"
                 accepted.sendall(b"answer")
                 connection.settimeout(0.2)
                 with pytest.raises(TimeoutError):
                     connection.recv(10)
-                routes.lose_answers()
+                routes.drop_responses()
                 connection.settimeout(5)
                 assert connection.recv(10) == b""
         echo = threading.Thread(target=_echo, args=(server,))

@@ -100,7 +100,7 @@ def test_the_sdk_is_loaded_on_first_use(tmp_path: Path) -> None:
     assert python(tmp_path, "-c", program).split() == ["False", "True"]
 
 
-def test_the_least_grpc_allowed_is_the_least_that_the_stubs_accept() -> None:
+def test_the_minimum_grpc_version_is_the_one_that_the_stubs_require() -> None:
     assert f"grpcio>={job_pb2_grpc.GRPC_GENERATED_VERSION},<2" in PROJECT["dependencies"]
 
 

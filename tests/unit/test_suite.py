@@ -34,16 +34,16 @@ def outcome_of(directory: Path, files: dict[str, str], *options: str, **environm
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=DEADLINE_S).stdout
 
 
-def test_until_returns_the_first_true_answer_or_names_the_last() -> None:
+def test_until_returns_the_first_true_result_or_reports_the_last() -> None:
     assert until(iter([None, 0, "ready"]).__next__, every_s=0) == "ready"
     with pytest.raises(DeadlinePassed, match=r"a leader; last answer: \[\]"):
         until(list, "a leader", 0)
 
 
 async def test_eventually_takes_both_kinds_of_condition_and_ends_one_that_hangs() -> None:
-    answers = iter([None, "first", None, "second"])
-    assert await eventually(answers.__next__) == "first"
-    assert await eventually(lambda: asyncio.sleep(0, next(answers))) == "second"
+    results = iter([None, "first", None, "second"])
+    assert await eventually(results.__next__) == "first"
+    assert await eventually(lambda: asyncio.sleep(0, next(results))) == "second"
     with pytest.raises(DeadlinePassed, match="an answer"):
         await eventually(asyncio.Event().wait, "an answer", 0)
     with pytest.raises(TimeoutError):
@@ -66,7 +66,7 @@ def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> N
     assert first_files.strip() == second_files.strip() == "1 in test_some.py"
 
 
-def test_a_test_that_hangs_ends_at_a_limit_that_follows_the_patience(tmp_path: Path) -> None:
+def test_a_test_that_hangs_ends_at_the_scaled_time_limit(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_PATIENCE="0.001")
 

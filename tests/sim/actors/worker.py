@@ -394,7 +394,7 @@ class SimWorker:
         result = outcome(leased, self._rng, ended_ms=self._wall_ms, cluster_ms=self._cluster_ms())
         if result.succeeded:
             result.returned = result_of(leased.execution, leased.token)
-        self._end_run(leased, succeeded=result.succeeded, put_off=result.snoozes)
+        self._end_run(leased, succeeded=result.succeeded, snoozed=result.snoozes)
         self._report_soon(result)
         self._run_more()
 
@@ -402,15 +402,15 @@ class SimWorker:
         self._unsent.append(result)
         self._flush_soon()
 
-    def _end_run(self, leased: LeasedExecution, *, succeeded: bool, put_off: bool = False) -> None:
+    def _end_run(self, leased: LeasedExecution, *, succeeded: bool, snoozed: bool = False) -> None:
         leased.is_over = True
         self._running.remove(leased)
         self._soon(0, self._run_more)
-        self._record(leased, ended_ms=self._cluster_ms(), succeeded=succeeded, put_off=put_off)
+        self._record(leased, ended_ms=self._cluster_ms(), succeeded=succeeded, snoozed=snoozed)
 
-    def _record(self, leased: LeasedExecution, *, ended_ms: int | None, succeeded: bool, put_off: bool = False) -> None:
+    def _record(self, leased: LeasedExecution, *, ended_ms: int | None, succeeded: bool, snoozed: bool = False) -> None:
         process = self.number * 1_000 + self.life
-        self._ledger.runs.append(leased.run(process, ended_ms, succeeded=succeeded, put_off=put_off))
+        self._ledger.runs.append(leased.run(process, ended_ms, succeeded=succeeded, snoozed=snoozed))
 
     # --- results ----------------------------------------------------------------------------------------------------
 

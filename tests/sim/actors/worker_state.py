@@ -34,7 +34,7 @@ class LeasedExecution:
         """The job's, with which every payload begins."""
         return self.payload.partition("/")[0]
 
-    def run(self, process: int, ended_ms: int | None, *, succeeded: bool, put_off: bool = False) -> Run:
+    def run(self, process: int, ended_ms: int | None, *, succeeded: bool, snoozed: bool = False) -> Run:
         """The run as its process writes it down."""
         return Run(
             key=self.key,
@@ -46,7 +46,7 @@ class LeasedExecution:
             attempt=self.attempt,
             execution=self.execution,
             token=self.token,
-            put_off=put_off,
+            snoozed=snoozed,
         )
 
 

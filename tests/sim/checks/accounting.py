@@ -119,8 +119,8 @@ class Account:
             targets_ms=self.required,
             optional_targets_ms=self.optional,
             backfilled_ms=frozenset(self.backfilled),
-            beside_schedule_ms=frozenset(self.off_schedule),
-            unsure_ms=frozenset(self.unsure),
+            non_tick_ms=frozenset(self.off_schedule),
+            uncertain_ms=frozenset(self.unsure),
             confirmed=record.confirmed_ms is not None,
             cancel_requested_ms=record.cancel_asked_ms if self._is_cancelled else None,
             # What runs before its time counts as if it ran at its time.

@@ -29,7 +29,7 @@ async def test_a_message_is_retried_with_one_id_and_delays_only_its_own_resoluti
 ) -> None:
     make_dead_letters(core, "a", "b")
     await client.discard([1])
-    receiver.answers = [500]
+    receiver.statuses = [500]
     first, other, end = await deliver(core, client, 2, receiver.url)
     assert (first.state, other.state, end.attempt_count) == ("PENDING", "DELIVERED", 0)
     assert first.retry_time == first.create_time + timedelta(seconds=1)
@@ -48,7 +48,7 @@ async def test_a_message_is_dropped_after_its_last_retry_and_redirects_are_not_f
     core: LocalCore, client: Client, receiver: Receiver, monkeypatch: pytest.MonkeyPatch, status: int, attempts: int
 ) -> None:
     monkeypatch.setattr(delivery_loop, "RETRY_DELAYS_S", (1,))
-    receiver.usual_answer = status
+    receiver.default_status = status
     make_dead_letters(core, "a")
     for made in range(1, attempts + 1):
         core.now_ms += 1_000
@@ -67,7 +67,7 @@ async def test_the_sending_node_checks_addresses_against_its_own_settings(
 
 
 async def test_no_response_shows_a_secret(core: LocalCore, client: Client, receiver: Receiver) -> None:
-    secret, receiver.usual_answer = receiver.secret, 500
+    secret, receiver.default_status = receiver.secret, 500
     make_dead_letters(core, "a")
     records = [one async for one in client.audit()]
     shown = repr(

@@ -58,7 +58,7 @@ def queue_test(core: LocalCore, channel: str = "ops") -> None:
 async def test_a_try_later_response_backs_off_the_whole_channel(
     core: LocalCore, client: Client, receiver: Receiver, status: int, headers: dict[str, str], state: str, wait_s: int
 ) -> None:
-    receiver.answers, receiver.headers = [status], headers
+    receiver.statuses, receiver.headers = [status], headers
     make_dead_letters(core, "a", "b")
     await deliver(core, client, 1, receiver.url)
     make_dead_letters(core, "c")
@@ -70,7 +70,7 @@ async def test_a_try_later_response_backs_off_the_whole_channel(
 
 
 async def test_a_test_message_obeys_retry_after_too(core: LocalCore, client: Client, receiver: Receiver) -> None:
-    receiver.answers, receiver.headers = [429], {"Retry-After": "30"}
+    receiver.statuses, receiver.headers = [429], {"Retry-After": "30"}
     make_dead_letters(core, "a")
     await deliver(core, client, 1, receiver.url)
     queue_test(core)
@@ -83,7 +83,7 @@ async def test_a_test_message_obeys_retry_after_too(core: LocalCore, client: Cli
 async def test_a_stopped_channel_loses_nothing(
     core: LocalCore, client: Client, receiver: Receiver, way_back: str
 ) -> None:
-    receiver.answers = [410, 500]
+    receiver.statuses = [410, 500]
     make_dead_letters(core, "a", "b")
     await deliver(core, client, 1, receiver.url)
     queue_test(core)
