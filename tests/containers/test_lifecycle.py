@@ -19,7 +19,7 @@ import pytest
 
 from tests.cluster.commands import command
 from tests.cluster.namespaces import require_namespaces
-from tests.containers.stage import Container, Runtime, build_image, entrypoint
+from tests.containers.runtime import Container, Runtime, build_image, entrypoint
 from tests.containers.tools import compose_services, instructions, output_of, rendered
 from tests.waiting import until
 
