@@ -54,7 +54,7 @@ async def _page(directory: Path) -> str:
         serving = Scrape(await core.vitals(), core.machine, core.store, CallMeters())
         isolated_view = replace(serving.vitals.view, health=cluster_pb2.NODE_HEALTH_NO_QUORUM)
         isolated = replace(serving, vitals=replace(serving.vitals, view=isolated_view))
-        events = _rows(job_families.events(core.machine.tally, node.now_ms, Meter.read))
+        events = _rows(job_families.events(core.machine.job_metrics, node.now_ms, Meter.read))
         without_state = _rows(isolated.collect())
         return _PAGE.format(
             events=_table(events),

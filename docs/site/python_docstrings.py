@@ -29,4 +29,5 @@ def _comment_of(field: griffe.Object) -> str:
         return ""
     *before, own = field.module.lines[: field.lineno]
     above = takewhile(lambda line: line.startswith("# "), map(str.strip, reversed(before)))
-    return own.partition("  # ")[2] or " ".join(line.removeprefix("# ") for line in reversed(list(above)))
+    trailing = own.removesuffix("  # released name").partition("  # ")[2]
+    return trailing or " ".join(line.removeprefix("# ") for line in reversed(list(above)))

@@ -119,7 +119,7 @@ def test_no_file_uses_a_retired_word() -> None:
 
 @pytest.mark.parametrize("settings", [client.JobSpec, client.RetryPolicy, client.Retention])
 def test_every_setting_of_a_job_is_explained(settings: type) -> None:
-    entries = re.findall(r"^    ([\w, ]+): ", inspect.getdoc(settings) or "", re.MULTILINE)
+    entries = re.findall(r"^    (\w[\w, ]*): ", inspect.getdoc(settings) or "", re.MULTILINE)
     assert {name for entry in entries for name in entry.split(", ")} == {
         field.name for field in dataclasses.fields(settings)
     }
