@@ -28,7 +28,7 @@ from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 from tests.unit.api.access.support import Teams, bearer
-from tests.unit.api.http.support import NIGHTLY, read_answer, serving_http
+from tests.unit.api.http.support import NIGHTLY, read_response, serving_http
 from tests.unit.api.support import Api, another_node, refused, running_api
 from tests.waiting import DEADLINE_S
 
@@ -233,6 +233,6 @@ async def test_arbitrary_header_bytes_neither_gain_a_role_nor_break_the_port(tea
             names = rng.sample([b"Authorization", b"X-User", b"Raftsched-Caller"], rng.randint(1, 3))
             headers = b"".join(b"%b: %b\r\n" % (name, b"".join(rng.choices(pieces, k=3))) for name in names)
             async with http.raw(b"GET /api/jobs HTTP/1.1\r\nHost: localhost\r\n%b\r\n" % headers) as (reader, _writer):
-                response = await read_answer(reader)
+                response = await read_response(reader)
             statuses.add(response.status)
     assert {401, 403} <= statuses <= {400, 401, 403, 431}
