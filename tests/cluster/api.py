@@ -156,8 +156,8 @@ class Api:
             request = execution_pb2.ListExecutionsRequest(
                 job_id=job_id, page_size=1_000, page_token=token, read=job_pb2.ReadOptions(linearizable=True)
             )
-            answer = self.call(lambda n: n.executions.ListExecutions(request, timeout=5 * TIMEOUT_SCALE))
-            return answer.executions, answer.next_page_token
+            response = self.call(lambda n: n.executions.ListExecutions(request, timeout=5 * TIMEOUT_SCALE))
+            return response.executions, response.next_page_token
 
         return list(_pages(fetch))[::-1]
 
@@ -166,8 +166,8 @@ class Api:
             request = execution_pb2.ListSkippedOccurrencesRequest(
                 job_id=job_id, page_size=1_000, page_token=token, read=job_pb2.ReadOptions(linearizable=True)
             )
-            answer = self.call(lambda n: n.executions.ListSkippedOccurrences(request, timeout=5 * TIMEOUT_SCALE))
-            return answer.occurrences, answer.next_page_token
+            response = self.call(lambda n: n.executions.ListSkippedOccurrences(request, timeout=5 * TIMEOUT_SCALE))
+            return response.occurrences, response.next_page_token
 
         return list(_pages(fetch))
 
@@ -179,8 +179,8 @@ class Api:
                 page_token=token,
                 read=job_pb2.ReadOptions(linearizable=True),
             )
-            answer = self.call(lambda n: n.jobs.ListJobs(request, timeout=5 * TIMEOUT_SCALE))
-            return answer.jobs, answer.next_page_token
+            response = self.call(lambda n: n.jobs.ListJobs(request, timeout=5 * TIMEOUT_SCALE))
+            return response.jobs, response.next_page_token
 
         return list(_pages(fetch))
 

@@ -73,9 +73,9 @@ class _Parent:
     def call(self, **request: object) -> Any:
         with self.lock:
             print(json.dumps(request), file=self._popen.stdin, flush=True)
-            answer = self._popen.stdout.readline()
-        assert answer, f"the forking process ended with status {self._popen.wait()}"
-        return json.loads(answer)
+            response = self._popen.stdout.readline()
+        assert response, f"the forking process ended with status {self._popen.wait()}"
+        return json.loads(response)
 
 
 @functools.cache

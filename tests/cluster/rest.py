@@ -24,8 +24,8 @@ def call(url: str, line: str, body: Any = None, **headers: str) -> Any:
 
     def attempt() -> Any:
         with opened(url, line, body, **headers) as response:
-            answer = json.load(response)
-            assert response.status in (200, 201, 503, 504), answer
-            return response.status < 500 and answer
+            document = json.load(response)
+            assert response.status in (200, 201, 503, 504), document
+            return response.status < 500 and document
 
     return until(attempt, f"{line} is answered")

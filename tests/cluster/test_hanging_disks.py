@@ -18,8 +18,8 @@ JOB = {"handler": "report", "delay": "1d"}
 
 def is_ready_by_grpc(address: str) -> bool:
     with grpc.insecure_channel(address) as channel:
-        answer = health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(), timeout=30)
-    return answer.status == health_pb2.HealthCheckResponse.SERVING
+        response = health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest(), timeout=30)
+    return response.status == health_pb2.HealthCheckResponse.SERVING
 
 
 def test_a_node_is_stalled_while_its_disk_hangs(tmp_path: Path) -> None:

@@ -30,8 +30,8 @@ def test_a_thousand_concurrent_creates_with_one_key_over_all_nodes_make_one_job(
             if error.code() not in RETRYABLE:
                 raise
             responses.append(shared_cluster.api.create(request.job, request.request_id))
-    assert len({answer.job.id for answer in responses}) == 1
-    assert sum(not answer.existed for answer in responses) == 1
+    assert len({response.job.id for response in responses}) == 1
+    assert sum(not response.existed for response in responses) == 1
     assert [job.id for job in shared_cluster.api.list_jobs(handler=handler)] == [responses[0].job.id]
 
 
@@ -70,6 +70,6 @@ def test_a_confirmed_create_is_visible_to_consistent_reads_on_other_nodes(shared
         created = shared_cluster.api.create(future_job("read-back"), node=shared_cluster.api.nodes[index % 3])
         other = shared_cluster.api.nodes[(index + 1) % 3]
         for read in (job_pb2.ReadOptions(linearizable=True), job_pb2.ReadOptions(min_index=created.index)):
-            answer = other.jobs.GetJob(job_pb2.GetJobRequest(id=created.job.id, read=read), timeout=10)
-            assert answer.job.id == created.job.id
-            assert answer.index >= created.index
+            response = other.jobs.GetJob(job_pb2.GetJobRequest(id=created.job.id, read=read), timeout=10)
+            assert response.job.id == created.job.id
+            assert response.index >= created.index

@@ -106,8 +106,8 @@ def test_a_job_runs_at_the_lowest_versions(python: str, node: Cluster) -> None:
     assert "nightly" in output_of(python, "-m", "raftsched", "job", "list", f"--node={address}")
 
     def get(path: str) -> bytes:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(node.http_url(1) + path) as answer:
-            return answer.read()
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(node.http_url(1) + path) as response:
+            return response.read()
 
     assert b'"nightly"' in get("/api/jobs")
     assert b"raftsched_" in get("/metrics")

@@ -30,8 +30,8 @@ TOKEN = "the-token-for-reading-0123456789"
 
 def fetch(url: str, tls: ssl.SSLContext | None = None) -> bytes:
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
-    with opener.open(urllib.request.Request(url, headers={"Authorization": f"Bearer {TOKEN}"}), timeout=60) as answer:
-        return answer.read()
+    with opener.open(urllib.request.Request(url, headers={"Authorization": f"Bearer {TOKEN}"}), timeout=60) as response:
+        return response.read()
 
 
 class Prometheus(Process):

@@ -28,8 +28,8 @@ class Kubernetes:
         headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
         request = urllib.request.Request(self.url + path, json.dumps(body).encode() if body else None, headers)
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.directory / "authority.pem"))
-        with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=30) as answer:
-            return json.load(answer)
+        with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=30) as response:
+            return json.load(response)
 
     def is_up(self) -> bool:
         try:

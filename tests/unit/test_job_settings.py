@@ -50,10 +50,10 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     profile = command_pb2.Profile.FromString(profile_bytes(job_settings(request, recurring=True)))
     assert getattr(profile, setting.stored) == highest
 
-    answer = job_pb2.Job()
-    read_from_table(answer, profile)
+    response = job_pb2.Job()
+    read_from_table(response, profile)
     expected = timedelta(milliseconds=highest) if is_duration else highest
-    assert getattr(convert.job_value(answer), setting.name) == expected
+    assert getattr(convert.job_value(response), setting.name) == expected
 
 
 def test_a_setting_names_the_release_of_its_level_in_the_proto() -> None:
