@@ -1,8 +1,10 @@
-"""Pure functions and values, without storage.
+"""Pure functions and values that the state machine, the API and the command line share. Nothing here uses the store.
 
-* The ticks of a schedule: `cron`, `cron_dialects`; with clock changes and calendars, `instants` and `zones`; `jitter`.
-* Job settings and limits on input: `job_settings`, `limits`. Errors with their gRPC status: `errors`.
-* Allowed changes of state: `transitions`. Backoff: `retry`. Dependency rules and cycles: `dag`.
-* The blame for a worker's crash: `suspicion`. Enough room on a disk: `disk_room`. Release levels: `levels`.
-* The roles that a role contains, and a grant's queues and expiry: `grants`.
+* Cron syntax: `cron`, `cron_input`, `cron_dialects`.
+* The ticks of a schedule, which are the instants at which it fires: `schedule` and `tick_search`, with `zones`,
+  `calendars` and `jitter`.
+* Job settings and bounds on input: `job_settings`, `limits`. Errors with their gRPC status: `errors`.
+* The state diagram of an execution: `transitions`. Backoff: `retry`. Dependency rules and cycle detection: `dag`.
+* Isolation of an execution that crashes workers: `suspicion`. Thresholds for free disk space: `disk_capacity`.
+* The version gate for rolling upgrades: `levels`. Roles and grants: `grants`.
 """

@@ -1,4 +1,8 @@
-"""Puts alerts into words. The words are added when an alert is read, so they can change without a new level."""
+"""Generates the human-readable message and the suggested next step of an alert.
+
+The text is added when an alert is read, and is not stored. So a release can reword it without changing replicated
+state.
+"""
 
 import shlex
 
@@ -9,7 +13,7 @@ from raftsched.v1 import alert_pb2, execution_pb2
 _SEE_RUN = "Read its attempts: raftsched execution get {execution}"
 _SEE_HISTORY = "See its history: raftsched job occurrences {job}"
 _ASK_WHY = "Ask why: raftsched why {job}"
-# The end of the message, and the next step.
+# For each kind of job alert: the rest of the message after the job's name, and the next step.
 _JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
     alert_pb2.ALERT_KIND_STARTS_LATE: ("started {span} late", "Check the workers and limits: raftsched queue list"),
     alert_pb2.ALERT_KIND_NEVER_STARTED: ("has not started within {span} of its time", _ASK_WHY),
@@ -28,12 +32,12 @@ _JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
 _END_REASONS: dict[int, str] = {
     alert_pb2.ALERT_END_JOB_SUCCEEDED: "A later run has succeeded, but dead letters still wait.",
     alert_pb2.ALERT_END_JOB_ENDED: "The alert ends because the job was cancelled, deleted or replaced.",
-    alert_pb2.ALERT_END_UNWATCHED: "The alert ends only because the rule no longer watches as before.",
+    alert_pb2.ALERT_END_UNWATCHED: "The alert ends because its rule changed or no longer matches the job.",
 }
-_FREE_DISK_SPACE = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
+_FREE_DISK_SPACE = "Free disk space on all nodes, or delete jobs that are no longer needed."
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
-    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Renew the certificate; node {node} takes it without a restart.",
+    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Rotate the certificate; node {node} loads it without a restart.",
     alert_pb2.ALERT_KIND_DISK_FULL: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_NO_NEW_WORK: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",
@@ -45,7 +49,10 @@ _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
 
 
 def add_text(alert: alert_pb2.Alert) -> alert_pb2.Alert:
-    """Fills in the message and the next step of a stored alert, and returns it. An alarm brings its own message."""
+    """Fills in the message and the next step of a stored alert, and returns it.
+
+    A cluster alarm, which has no rule, is stored with its message and gets only the next step.
+    """
     if not alert.rule:
         step = _NEXT_STEPS_OF_ALARMS.get(alert.kind, "See the cluster's status: raftsched cluster status")
         alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node)

@@ -1,4 +1,4 @@
-"""The limits of alerts, and the checks of rules that the API and the state machine share."""
+"""The bounds on alerts, and the validation of alert rules that the API and the state machine share."""
 
 import re
 from typing import NamedTuple
@@ -18,8 +18,9 @@ THRESHOLD_MAX_MS = 366 * limits.DAY_MS
 FAILURES_DEFAULT = 3
 FAILURES_MAX = 100
 ERROR_MAX_LENGTH = 300
-# Beyond any of these three limits, one summary alert stands for a rule's further jobs. One command may resolve all
-# open alerts of a rule, so their number also bounds its work.
+# These three limits bound the alerts that a rule raises per WINDOW_MS, the open alerts of a rule, and all open alerts.
+# Beyond any of them, one summary alert covers the rule's remaining jobs. One command may resolve all open alerts of a
+# rule, so OPEN_PER_RULE also bounds the work of that command.
 RAISED_PER_WINDOW = 100
 OPEN_PER_RULE = 200
 OPEN_IN_ALL = 20_000
@@ -30,7 +31,7 @@ ATTEMPTS_KEPT = 5
 
 RAISED, RESOLVED, TEST = "alert.raised", "alert.resolved", "test"
 
-# A command causes these breaches, so the state machine raises them itself.
+# These breaches are caused by a command, so the state machine raises their alerts while it applies the command.
 IMMEDIATE_KINDS = (
     alert_pb2.ALERT_KIND_STARTS_LATE,
     alert_pb2.ALERT_KIND_REPEATED_FAILURES,
@@ -38,7 +39,7 @@ IMMEDIATE_KINDS = (
     alert_pb2.ALERT_KIND_SKIPPED,
 )
 FAILURE_KINDS = (alert_pb2.ALERT_KIND_REPEATED_FAILURES, alert_pb2.ALERT_KIND_DEAD_LETTER)
-# These breaches begin when nothing happens, so the leader looks for them.
+# These breaches are caused by the passing of time, so the leader must scan for them.
 TIMED_KINDS = (alert_pb2.ALERT_KIND_NEVER_STARTED, alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_SILENT)
 UNWANTED_SKIPS = (
     execution_pb2.SKIP_REASON_OVERLAP,
@@ -51,7 +52,10 @@ _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
 
 
 class Subject(NamedTuple):
-    """The thing that an alert is about. A subject has at most one open alert."""
+    """Identifies what an alert is about: a rule and a job, or a node or queue for a cluster alarm.
+
+    Each subject has at most one open alert.
+    """
 
     kind: int
     namespace: str = ""
@@ -72,7 +76,11 @@ def to_timestamp(time_ms: int) -> Timestamp:
 
 
 def ms_of(value: Timestamp | Duration) -> int:
-    """Unlike ToMilliseconds, this takes any value, so no command can make it raise."""
+    """Converts to milliseconds.
+
+    Unlike protobuf's ToMilliseconds, it accepts out-of-range values, so a malformed command cannot make the state
+    machine raise.
+    """
     return value.seconds * 1000 + value.nanos // 1_000_000
 
 
@@ -81,10 +89,11 @@ def kind_name(kind: int) -> str:
 
 
 def check_name(name: str, field: str) -> None:
-    """Raises InvalidField unless the text can name a rule or a channel."""
+    """Raises InvalidField unless `name` is a valid name for a rule or a channel."""
     if not _NAME.fullmatch(name):
         raise InvalidField(
-            "must be 1–128 letters, digits, underscores, dots and hyphens, and not begin with the last two", field=field
+            "must be 1–128 letters, digits, underscores, dots and hyphens, and not begin with a dot or hyphen",
+            field=field,
         )
 
 

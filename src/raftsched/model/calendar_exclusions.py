@@ -1,4 +1,4 @@
-"""The ticks that calendars leave out of a schedule."""
+"""Lists the ticks that calendars exclude from a schedule, which a job's history shows as skipped occurrences."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -13,7 +13,7 @@ _MARGIN_DAYS = 1
 
 
 def excluded_by_calendars(schedule: CronSchedule, from_ms: int, until_ms: int) -> Iterator[int]:
-    """The ticks of a time range that an excluding calendar covers, ascending."""
+    """Yields the ticks in [from_ms, until_ms) that an excluding calendar covers, ascending."""
     calendars = [use.calendar for use in schedule.calendars if not use.moves]
     bare = replace(schedule, calendars=())
     time_zone = zone(schedule.time_zone)
@@ -30,7 +30,7 @@ def excluded_by_calendars(schedule: CronSchedule, from_ms: int, until_ms: int) -
 
 
 def may_exclude(schedule: CronSchedule, from_ms: int, until_ms: int) -> bool:
-    """Whether an excluding calendar has anything to do with this range of time; cheap."""
+    """Whether an excluding calendar may overlap the range. This is a cheap check that can give false positives."""
     days = range(from_ms // DAY_MS - _MARGIN_DAYS, until_ms // DAY_MS + _MARGIN_DAYS + 1)
     return any(
         not use.moves and (use.calendar.touches(from_ms, until_ms) or any(map(use.calendar.has_day, days)))

@@ -1,4 +1,4 @@
-"""Calendars: days and windows of time that a schedule leaves out, or moves its ticks away from."""
+"""Calendars: sets of days and time windows, such as holidays. A schedule excludes or moves its ticks within them."""
 
 from bisect import bisect_right
 from collections.abc import Iterable
@@ -12,26 +12,30 @@ _EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """Days are counted from 1970-01-01 by the wall clock of the schedule that asks; windows are instants, ascending."""
+    """A set of days and time windows.
+
+    Days are numbered from 1970-01-01, in the local time of the schedule that uses the calendar. Windows are absolute
+    times.
+    """
 
     days: frozenset[int] = frozenset()
-    # (start, end) in milliseconds; the end is outside. They do not overlap.
+    # Pairs of (start, end) in ascending order, with an exclusive end. The windows do not overlap.
     windows_ms: tuple[tuple[int, int], ...] = ()
 
     def has_day(self, day: int) -> bool:
         return day in self.days
 
     def window_end_ms(self, time_ms: int) -> int | None:
-        """The end of the window that holds an instant; None when none does."""
+        """Returns the end of the window that contains `time_ms`, or None if no window contains it."""
         at = bisect_right(self.windows_ms, (time_ms, 1 << 62)) - 1
         return self.windows_ms[at][1] if at >= 0 and time_ms < self.windows_ms[at][1] else None
 
     def has(self, time_s: int, wall_s: int) -> bool:
-        """Whether an instant, at which the wall clock shows `wall_s`, is within."""
+        """Whether the calendar covers the instant `time_s`. `wall_s` is the local time at that instant."""
         return wall_s // DAY_S in self.days or self.window_end_ms(time_s * 1000) is not None
 
     def touches(self, from_ms: int, to_ms: int) -> bool:
-        """Whether a window has any instant of [from_ms, to_ms)."""
+        """Whether any window overlaps [from_ms, to_ms)."""
         at = bisect_right(self.windows_ms, (from_ms, 1 << 62)) - 1
         if at >= 0 and from_ms < self.windows_ms[at][1]:
             return True
@@ -40,7 +44,10 @@ class Calendar:
 
 @dataclass(frozen=True, slots=True)
 class CalendarUse:
-    """How a schedule uses a calendar: a tick within it is left out, or moves to the next day that is open."""
+    """A calendar as one schedule uses it.
+
+    A tick within the calendar is excluded, or with `moves`, it moves to the next day that is not covered.
+    """
 
     calendar: Calendar
     moves: bool = False
@@ -48,14 +55,17 @@ class CalendarUse:
 
 
 def day_number(text: str) -> int:
-    """The days from the epoch to a date such as "2026-12-25". Raises ValueError."""
+    """Returns the number of days from 1970-01-01 to a date such as "2026-12-25". Raises ValueError."""
     if len(text) != 10:
         raise ValueError(text)
     return date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL
 
 
 def calendar_of(dates: Iterable[str], windows_ms: Iterable[tuple[int, int]]) -> Calendar:
-    """Dates as "2026-12-25"; windows in any order, also overlapping. Raises ValueError for an invalid date."""
+    """Builds a calendar from dates such as "2026-12-25", and from windows that may be unsorted or overlap.
+
+    Raises ValueError for an invalid date.
+    """
     joined: list[tuple[int, int]] = []
     for start_ms, end_ms in sorted(windows_ms):
         if joined and start_ms <= joined[-1][1]:

@@ -13,7 +13,11 @@ def is_json(content_type: str) -> bool:
 
 
 def override_content_type(job_type: str, derived: str, payload: bytes) -> str:
-    """The type of a payload that stands in for a job's. The job's type is more exact, so it stays if it can be true."""
+    """Returns the content type for a payload that overrides a job's payload, as in a trigger.
+
+    `derived` is the type inferred from how the caller gave the payload: JSON or plain text. The job's type is usually
+    more specific, such as "text/csv", so it is kept if it fits the payload.
+    """
     if is_json(derived):
         return job_type if is_json(job_type) else derived
     suits = _is_valid_json(payload) if is_json(job_type) else job_type != UNKNOWN

@@ -1,12 +1,13 @@
-"""Cron expressions: their syntax, and the local times that they stand for. Time zones play no part here.
+"""Parses cron expressions, and lists the local times that they match. Time zones are handled in `tick_search.py`.
 
-Five fields (minute, hour, day of month, month, day of week) or six, with seconds first. Each is a list of `*`, numbers,
-names (months and days of the week), ranges and steps. Days of the month also know `L` (the last), `15W` (the weekday
-nearest to the 15th) and `LW`; days of the week `5L` or `L5` (the month's last Friday) and `5#2` (its second). The
-nicknames @hourly, @daily (@midnight), @weekly, @monthly and @yearly (@annually) stand for what crontab(5) says.
-cron_input.py replaces `H`, `@every` and the forms of other schedulers before an expression gets here.
+An expression has five fields (minute, hour, day of month, month, day of week), or six with seconds first. Each field is
+a list of `*`, numbers, names (of months and days of the week), ranges and steps. The day of month also accepts `L` (the
+last day), `15W` (the weekday nearest to the 15th) and `LW` (the last weekday). The day of week also accepts `5L` or
+`L5` (the month's last Friday) and `5#2` (its second Friday). The nicknames @hourly, @daily (@midnight), @weekly,
+@monthly and @yearly (@annually) mean the same as in crontab(5). cron_input.py replaces `H`, `@every` and the forms of
+other schedulers before an expression gets here.
 
-When a day field begins with `*`, a day must match both day fields, else either one: Vixie cron's rule.
+As in Vixie cron, a day must match both day fields if either begins with `*`. Otherwise it must match at least one.
 """
 
 import re
@@ -81,7 +82,7 @@ class CronExpression:
     """A parsed expression. Days of the week count from 0, Sunday."""
 
     hours: tuple[int, ...]
-    # Minute and second as seconds since the hour began, ascending.
+    # The matching minutes and seconds, as seconds since the start of the hour, ascending.
     seconds_of_hour: tuple[int, ...]
     months: frozenset[int]
     days: frozenset[int]
@@ -94,16 +95,16 @@ class CronExpression:
     last_weekdays: frozenset[int]
     # "5#2" as (5, 2).
     nth_weekdays: frozenset[tuple[int, int]]
-    # A day must match both day fields, not just one.
+    # True if a day must match both day fields, and False if one is enough.
     both_days: bool
-    # Neither minute nor hour begins with `*`; see raftsched.model.schedule for what this means where clocks change.
+    # True if neither minute nor hour begins with `*`. `tick_search.py` explains what that means when clocks change.
     fixed_time: bool
     # The expression has six fields.
     has_seconds: bool
     _days_by_month_layout: dict[tuple[int, int], tuple[int, ...]] = field(default_factory=dict, repr=False)
 
     def days_of_month(self, first_weekday: int, length: int) -> tuple[int, ...]:
-        """The days that match in a month of `length` days whose first is a `first_weekday`, ascending."""
+        """Returns the matching days, ascending, of a month that has `length` days and begins on `first_weekday`."""
         layout = (first_weekday, length)
         found = self._days_by_month_layout.get(layout)
         if found is None:
@@ -143,10 +144,10 @@ class CronExpression:
         return date_of_day.day in self.days_of_month((weekday + 1) % 7, length)
 
     def local_times(self, start_s: int, end_s: int, is_closed: Callable[[int], bool] | None = None) -> Iterator[int]:
-        """The matching wall-clock times from `start_s` to before `end_s`, ascending.
+        """Yields the matching local times in [start_s, end_s), ascending.
 
-        All three are seconds since 1970-01-01T00:00 by the wall clock, as if there were no time zones. Days that
-        `is_closed` are passed over; it is asked for their number, counted from 1970-01-01.
+        All times are seconds since 1970-01-01T00:00 local time, as if there were no time zones. `is_closed` receives a
+        day's number, counted from 1970-01-01, and returns True to skip that day.
         """
         first = date.fromordinal(_EPOCH_ORDINAL + start_s // DAY_S)
         year, month = first.year, first.month
@@ -190,7 +191,7 @@ class CronExpression:
 
 
 def _nearest_weekday(day: int, first_weekday: int, length: int) -> int:
-    """The day from Monday to Friday nearest to `day` in the same month."""
+    """Returns the day from Monday to Friday that is nearest to `day` within the same month."""
     weekday = (first_weekday + day - 1) % 7
     if weekday == 6:
         return day - 1 if day > 1 else day + 2
@@ -200,13 +201,13 @@ def _nearest_weekday(day: int, first_weekday: int, length: int) -> int:
 
 
 def normalized(expression: str) -> str:
-    """The expression with single spaces, so that equal schedules are stored once."""
+    """Returns the expression with single spaces, so that equal schedules are stored once."""
     return " ".join(expression.split())
 
 
 @lru_cache(maxsize=10_000)
 def parse_cron(expression: str) -> CronExpression:
-    """Raises InvalidField, field "expression", saying which part is wrong and what to write."""
+    """Parses an expression. Raises InvalidField for the field "expression", with the wrong part and a suggested fix."""
     if len(expression) > CRON_MAX_LENGTH:
         raise _invalid(f"longer than {CRON_MAX_LENGTH} characters")
     text = expression.lower().strip()
@@ -275,7 +276,7 @@ def _invalid(message: str) -> InvalidField:
 
 
 def invalid_term(which: CronField, term: str, hint: str) -> InvalidField:
-    """The error for one term of a field's list."""
+    """Returns the error for one term of a field's comma-separated list."""
     return _invalid(f"{which.title} `{term}`: {hint}")
 
 
@@ -323,7 +324,7 @@ def _parse_numbers(which: CronField, text: str) -> set[int]:
 
 
 def _parse_term(which: CronField, term: str) -> range:
-    """The numbers of one term of a list: `*`, `*/n`, `a`, `a/n`, `a-b`, `a-b/n`."""
+    """Returns the numbers that one term matches: `*`, `*/n`, `a`, `a/n`, `a-b` or `a-b/n`."""
     match = _PLAIN_TERM.fullmatch(term)
     if match is None:
         raise _unknown_term_error(which, term)
@@ -331,7 +332,7 @@ def _parse_term(which: CronField, term: str) -> range:
     if star == "?" and (which not in (_DAY, _WEEKDAY) or step_text):
         raise invalid_term(which, term, "? may only stand alone as day of month or day of week; write *")
     if star:
-        # Both ends of a week are Sunday: steps run from 0 to 6.
+        # Both 0 and 7 mean Sunday, so steps over the whole week run from 0 to 6.
         first, last = which.low, 6 if which is _WEEKDAY else which.high
     else:
         first = parse_number(which, term, first_text)
@@ -356,11 +357,11 @@ def _parse_term(which: CronField, term: str) -> range:
 
 
 def parse_number(which: CronField, term: str, text: str) -> int:
-    """A number or a name of the field. Raises InvalidField, naming the term."""
+    """Parses a number, or a name such as "jan", for the field. Raises InvalidField, naming the term."""
     if text in which.names:
         return which.names[text]
     if text[0] not in "0123456789" or not which.low <= int(text) <= which.high:
-        raise invalid_term(which, term, f"{text} is not {which.allowed}")
+        raise invalid_term(which, term, f"{text} is not in the range {which.allowed}")
     return int(text)
 
 
@@ -368,7 +369,7 @@ def _unknown_term_error(which: CronField, term: str) -> InvalidField:
     """Returns the error for a term that has no known form."""
     hashed = _HASHED_TERM.fullmatch(term)
     if hashed and hashed[1] == "r":
-        return invalid_term(which, term, "a random time would differ at each look; use `jitter` to spread jobs")
+        return invalid_term(which, term, "a random time would differ at each evaluation; use `jitter` to spread jobs")
     if hashed:
         return invalid_term(which, term, "write H, H/n, H(a-b) or H(a-b)/n, and only in the schedule of a job")
     if which is _WEEKDAY and term == "l":

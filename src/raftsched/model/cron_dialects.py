@@ -1,7 +1,7 @@
-"""Translates the cron expressions of Quartz and AWS EventBridge into the form that cron.py reads.
+"""Translates the cron expressions of Quartz and AWS EventBridge into the form that cron.py parses.
 
-Any node may come to evaluate a stored expression, a node of an older release too, so only translations are stored.
-An expression that cron.py accepts is never changed here: it keeps its ticks.
+Only the translation is stored, because any node may have to evaluate it, including a node of an older release. An
+expression that cron.py already accepts is never changed here, so its ticks stay the same.
 """
 
 import re
@@ -14,7 +14,7 @@ _LONG_NAME = re.compile(
     r"|january|february|march|april|june|july|august|september|october|november|december)\b",
     re.IGNORECASE,
 )
-# A number after / is a step, and a number after # counts weeks.
+# Matches the numbers that mean weekdays. A number after / is a step, and a number after # counts weeks.
 _WEEKDAY_NUMBER = re.compile(r"(?<![/#0-9])[0-9]+")
 _ZONE_IN_FRONT = re.compile(r"(?:CRON_)?TZ ?= ?[\"']?([^\s\"';]+)", re.IGNORECASE)
 _ZONE_BEHIND = re.compile(r" \(?(UTC|GMT|[A-Z][A-Za-z]+/[A-Z][\w/+-]+)\)?$")
@@ -23,9 +23,9 @@ _YEAR = re.compile(r"[12][0-9]{3}\b")
 
 
 def translate_dialect(expression: str) -> str:
-    """Returns an expression of five or six fields. The argument has single spaces.
+    """Returns the equivalent expression of five or six fields. `expression` must have single spaces.
 
-    Raises InvalidField, field "expression", for a foreign form that is ambiguous or has no translation.
+    Raises InvalidField, field "expression", for a form of another dialect that is ambiguous or has no translation.
     """
     text = _LONG_NAME.sub(lambda name: name[0][:3], expression).replace("–", "-")
     if zone := _ZONE_IN_FRONT.search(text) or _ZONE_BEHIND.search(text):
@@ -40,7 +40,8 @@ def translate_dialect(expression: str) -> str:
             raise _invalid("AWS's cron(…) has six fields: minute hour day month weekday year")
         return _without_year(fields, counts_from_one=True)
     fields = text.split()
-    # With seconds first, these two fields would be the hour and the month, where no dialect allows a `?`.
+    # A `?` here identifies AWS's format. In a format with seconds first, these two fields would be the hour and the
+    # month, where no dialect allows a `?`.
     is_aws = len(fields) == 6 and "?" in (fields[2], fields[4])
     ends_with_year = len(fields) in (6, 7) and _YEAR.match(fields[-1])
     if is_aws or ends_with_year or (len(fields) == 7 and fields[-1] in ("*", "?")):
@@ -49,9 +50,9 @@ def translate_dialect(expression: str) -> str:
 
 
 def weekday_warning(expression: str) -> str | None:
-    """Returns a warning for a valid expression whose weekday numbers may be Quartz's, and None for any other.
+    """Returns a warning if a valid expression may number its weekdays as Quartz does (1 = Sunday), else None.
 
-    Spring and Kubernetes allow `?` too and count as cron does, so the `?` alone does not settle the question.
+    Spring and Kubernetes allow `?` too but number weekdays as cron does, so a `?` alone does not identify Quartz.
     """
     fields = expression.split()
     if len(fields) not in (5, 6) or fields[-3] != "?" or not _could_count_from_one(fields[-1]):

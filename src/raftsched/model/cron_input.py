@@ -1,9 +1,10 @@
-"""Resolves the forms that callers may write but that are never stored: `H`, `~`, `@every` and other dialects.
+"""Resolves the cron syntax that callers may write but that is never stored: `H`, `~`, `@every` and other dialects.
 
-`H` stands for a number that is derived from a job's name, so that jobs of one expression do not all run at once: `H`
-is any number of the field, `H(0-29)` one of these, `H/15` every 15 from a number below 15 on, `H(0-29)/10` both. It
-becomes a plain number once, when the job is created. Days of the month are taken from 1–28, which every month has.
-The random ranges of cronie and OpenBSD, `~` and `0~29`, are read as `H` and `H(0-29)`.
+`H` means a number that is hashed from the job's name, so that jobs with the same expression do not all run at once. `H`
+picks from the field's whole range, and `H(0-29)` from the given range. `H/15` means every 15, starting at a hashed
+offset below 15, and `H(0-29)/10` combines both forms. The number is computed once, when the job is created. Days of the
+month are picked from 1–28, which every month has. The random ranges of cronie and OpenBSD, `~` and `0~29`, are read as
+`H` and `H(0-29)`.
 """
 
 import re
@@ -16,11 +17,11 @@ from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 
 _HASHED = re.compile(r"h(?:\(([0-9]+|[a-z]{3})-([0-9]+|[a-z]{3})\))?(?:/([0-9]{1,4}))?", re.IGNORECASE)
-# "thu" and "@hourly" hold the letter too.
+# Matches only a standalone h, because "thu" and "@hourly" contain one too.
 _HAS_HASHED = re.compile(r"(?<![a-z@])h(?![a-z])|~", re.IGNORECASE)
 _RANDOM = re.compile(r"([0-9]+|[a-z]{3})?~([0-9]+|[a-z]{3})?(?:/([0-9]{1,4}))?", re.IGNORECASE)
 _EVERY = re.compile(r"@every(?:\s(.*))?|rate ?\((.*)\)", re.IGNORECASE)
-# The last number that is taken for H, where it is not the field's last.
+# The largest number that H may pick, for the fields where it is below the field's maximum.
 _LAST_HASHED = {"day of month": 28, "day of week": 6}
 
 
@@ -30,9 +31,10 @@ def is_hashed(expression: str) -> bool:
 
 
 def resolve_expression(expression: str, seed: str) -> str:
-    """The expression with single spaces and a number for each `H`, the same for the same `seed`.
+    """Returns the expression as it is stored: with single spaces, translated, and with a number for each `H`.
 
-    Raises InvalidField, field "expression", for a malformed `H` or foreign form. parse_cron checks the rest.
+    The same `seed` gives the same numbers. Raises InvalidField, field "expression", for a malformed `H` or a form of
+    another dialect that has no translation. parse_cron checks the rest.
     """
     text = normalized(expression)
     if len(text) > limits.CRON_MAX_LENGTH:
@@ -50,7 +52,7 @@ def resolve_expression(expression: str, seed: str) -> str:
 
 
 def every_ms(expression: str) -> int | None:
-    """The interval that `@every 1h30m` or AWS's `rate(5 minutes)` asks for, else None. Raises InvalidField."""
+    """Returns the interval of `@every 1h30m` or of AWS's `rate(5 minutes)`, else None. Raises InvalidField."""
     match = _EVERY.fullmatch(expression.strip())
     if match is None:
         return None
@@ -86,5 +88,5 @@ def _number_for(which: CronField, term: str, seed: str) -> str:
 
 
 def _hash(which: CronField, seed: str) -> int:
-    # The field is part of it: else the minute would follow from the hour.
+    # The field's name is hashed too. Otherwise the minute and the hour would be correlated.
     return int.from_bytes(blake2b(f"{which.title}/{seed}".encode(), digest_size=8).digest(), "big")

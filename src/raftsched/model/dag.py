@@ -1,4 +1,4 @@
-"""Jobs that depend on each other: whether their graph has an order, and when a job's rule lets it run."""
+"""Dependency graphs: topological sorting, cycle detection, and the rules that decide when a downstream job runs."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -7,12 +7,12 @@ from enum import Enum, IntEnum, auto
 
 from raftsched.model.errors import DependencyCycle, UnknownNode
 
-# A path in an error is for people: of a longer one the middle is left out.
+# An error message shows only this many names from each end of a long path.
 _PATH_ENDS = 5
 
 
 class Rule(IntEnum):
-    """When a job that depends on others runs, by the numbers of raftsched.v1.DependencyRule."""
+    """The condition on its upstreams under which a dependent job runs. Numbered as raftsched.v1.DependencyRule."""
 
     ALL_SUCCESS = 1
     ALL_DONE = 2
@@ -21,19 +21,22 @@ class Rule(IntEnum):
 
 
 class Verdict(Enum):
-    """The fate of a dependent job, by the upstreams that have ended."""
+    """Whether a dependent job's rule is met, given the upstreams that have finished so far."""
 
     MET = auto()
     NOT_YET = auto()
-    # No unfinished upstream can meet the rule. Only a failed one that succeeds after all may change that.
+    # No outcome of the unfinished upstreams can meet the rule. Only a successful replay of a failed upstream may change
+    # that.
     NEVER = auto()
 
 
 def evaluate_rule(rule: Rule, total: int, *, succeeded: int, failed: int, skipped: int) -> Verdict:
-    """Judges a rule by how many of `total` (≥ 1) upstreams have ended in each way. Skipped is not failed.
+    """Evaluates a rule, given how many of `total` (≥ 1) upstreams have succeeded, failed or been skipped.
 
-    ALL_SUCCESS: each succeeded. ALL_DONE: each ended. ANY_SUCCESS: one succeeded, whatever the others do.
-    NONE_FAILED: each ended, none failed.
+    * ALL_SUCCESS: every upstream succeeded.
+    * ALL_DONE: every upstream finished.
+    * ANY_SUCCESS: at least one upstream succeeded.
+    * NONE_FAILED: every upstream finished, and none failed. A skip is not a failure.
     """
     ended = succeeded + failed + skipped
     met, lost = {
@@ -48,7 +51,10 @@ def evaluate_rule(rule: Rule, total: int, *, succeeded: int, failed: int, skippe
 
 
 def upstream_positions(names: Sequence[str], depends_on: Sequence[Sequence[str]], field: str) -> list[list[int]]:
-    """The upstreams of each node by position. Raises UnknownNode, its field beginning with `field`."""
+    """Returns the positions of each step's upstreams.
+
+    Raises UnknownNode, with a field path that begins with `field`.
+    """
     positions = {name: number for number, name in enumerate(names)}
     upstreams = []
     for number, wanted in enumerate(depends_on):
@@ -68,7 +74,10 @@ def upstream_positions(names: Sequence[str], depends_on: Sequence[Sequence[str]]
 
 
 def topological_order(upstreams: Sequence[Sequence[int]], names: Sequence[str], field: str) -> list[int]:
-    """The nodes' positions, each after those of its upstreams. Raises DependencyCycle, its field as above."""
+    """Returns the steps' positions in topological order.
+
+    Raises DependencyCycle, with a field path that begins with `field`.
+    """
     downstreams: list[list[int]] = [[] for _ in upstreams]
     missing = [len(of_node) for of_node in upstreams]
     for number, of_node in enumerate(upstreams):
@@ -91,7 +100,10 @@ def topological_order(upstreams: Sequence[Sequence[int]], names: Sequence[str], 
 
 
 def _find_cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[int]:
-    """A cycle among the steps that cannot be put in order. Each depends on the next, and the last is the first."""
+    """Returns a cycle in which each step depends on the next. The first step is repeated at the end.
+
+    `missing` counts each step's upstreams that the topological sort could not place.
+    """
     at = next(number for number, count in enumerate(missing) if count)
     places: dict[int, int] = {}
     visited: list[int] = []
@@ -100,7 +112,8 @@ def _find_cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> l
         visited.append(at)
         at = next(upstream for upstream in upstreams[at] if missing[upstream])
     cycle = visited[places[at] :]
-    # The cycle starts at its first member in the request, so that the text does not depend on where the walk began.
+    # The cycle starts at the step that comes first in the request, so that the message does not depend on where the
+    # search began.
     first = cycle.index(min(cycle))
     cycle = cycle[first:] + cycle[:first]
     return [*cycle, cycle[0]]

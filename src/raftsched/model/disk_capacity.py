@@ -1,46 +1,57 @@
-"""How much room a node's disk has to have for the cluster to take new work, and what counts as room."""
+"""Computes the thresholds of free disk space at which a node warns, or the cluster refuses new work.
 
-# The reserve is for the log, which may grow by 256 MiB, and lets registered jobs run and be deleted.
+`node/disk_watch.py` and `node/disk_relief.py` apply them. All sizes are in bytes.
+
+* `free` is the free space of the file system.
+* `reusable` is space in the node's own files that it can use again, such as the pages of deleted rows.
+* The *reserve* is the usable space that new work must not consume.
+* The *ballast* is a placeholder file that an operator can delete to start a node on a completely full disk.
+"""
+
+# The reserve covers the log, which may grow by 256 MiB, and lets existing jobs run and be deleted.
 _MIN_RESERVE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
-# A node should have a tenth of its disk free, or this much of a large disk.
+# A node warns when less than a tenth of its disk is usable. On a large disk, this much is enough.
 _AMPLE_BYTES = 10 << 30
 _MAX_BALLAST_BYTES = 128 << 20
-# Every commit frees some pages that the next ones need again.
+# Smaller amounts are not worth releasing, because every commit frees some pages that the next commits need again.
 _MIN_RELEASE_BYTES = 256 << 10
 
 
 def default_reserve(total: int) -> int:
-    """A twentieth of the disk, within bounds, and no more than a quarter of a tiny disk."""
+    """Returns a twentieth of the disk, within bounds, and no more than a quarter of a tiny disk."""
     return min(max(total // 20, _MIN_RESERVE_BYTES), _MAX_RESERVE_BYTES, total // 4)
 
 
 def usable_bytes(free: int, reusable: int) -> int:
-    """`free` is on the disk, `reusable` in the node's own files: the space of deleted rows, and the ballast.
+    """Returns the space that the node can count on. Here `reusable` includes the ballast.
 
-    The log and large payloads can use little of that, so a quarter of the room at least has to be on the disk.
+    The log and large payloads can use little of the reusable space, so at least a quarter of the result must be `free`.
     """
     return min(free + reusable, 4 * free)
 
 
-def is_short(usable_bytes: int, reserve: int, *, was_short: bool) -> bool:
-    """Whether the reserve is touched. It takes a quarter more for that to be over, or it would change every moment."""
-    return usable_bytes < (reserve + reserve // 4 if was_short else reserve)
+def is_short(usable: int, reserve: int, *, was_short: bool) -> bool:
+    """Whether usable space is below the reserve. For hysteresis, a shortage ends only at 1.25 times the reserve."""
+    return usable < (reserve + reserve // 4 if was_short else reserve)
 
 
-def is_nearly_short(usable_bytes: int, total: int, reserve: int) -> bool:
-    """Whether it is time to tell somebody, long before the reserve is touched."""
-    return usable_bytes < max(min(_AMPLE_BYTES, total // 10), 2 * reserve)
+def is_nearly_short(usable: int, total: int, reserve: int) -> bool:
+    """Whether usable space is low enough for a warning, which comes well before the reserve is reached."""
+    return usable < max(min(_AMPLE_BYTES, total // 10), 2 * reserve)
 
 
 def bytes_to_release(free: int, reusable: int, reserve: int) -> int:
-    """The bytes that the state's file should give back, so that the disk has half of the room or most of a reserve."""
+    """Returns how many bytes the state's file should release to the file system.
+
+    The target for `free` is half of `free + reusable`, or three quarters of the reserve if that is less.
+    """
     lacking = min((free + reusable) // 2, reserve * 3 // 4) - free
     return lacking if lacking >= _MIN_RELEASE_BYTES else 0
 
 
 def ballast_size(free: int, reusable: int, reserve: int) -> int:
-    """The size of the ballast for a node that has none; 0 while the disk is far from full or cannot spare it."""
+    """Returns the size of the ballast to create; 0 while the disk is far from full, or too full to spare the space."""
     size = min(reserve // 4, _MAX_BALLAST_BYTES)
     can_spare = not is_short(usable_bytes(free - size, reusable + size), reserve, was_short=True)
     return size if can_spare and free <= 4 * max(reserve, _MIN_RESERVE_BYTES) else 0

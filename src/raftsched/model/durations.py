@@ -1,4 +1,4 @@
-"""Reads durations as people type them, and writes them in the short form."""
+"""Parses durations in the forms that people type, and formats them in a short form such as "1h30m"."""
 
 import re
 from fractions import Fraction
@@ -49,7 +49,7 @@ def parse_duration_ms(text: str) -> int:
 
 
 def month_warning(text: str) -> str | None:
-    """Returns a warning if a text holds a duration such as "6M", which is read as minutes but may mean months."""
+    """Returns a warning if the text contains a duration such as "6M", which is read as minutes but may mean months."""
     found = _CAPITAL_M.search(text[:_MAX_LENGTH])
     if found is None or _CLOCK_UNIT.search(text):
         return None
@@ -71,7 +71,7 @@ def format_duration(duration_ms: int) -> str:
 
 
 def _parts(plain: str) -> list[tuple[Fraction, int]]:
-    """Returns (number, unit in milliseconds) for each part, or nothing if the text holds anything else."""
+    """Returns (number, unit in milliseconds) for each part, or an empty list if the text is not a duration."""
     if iso := _ISO.fullmatch(plain):
         plain = iso[1] + (iso[2] or "")
     plain = _STOPWATCH.sub(r"\1h\2m\3s", plain)

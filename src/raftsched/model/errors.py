@@ -1,6 +1,6 @@
-"""Every error this project raises on purpose, each with its gRPC status code.
+"""Every error that a node raises on purpose, each with its gRPC status code.
 
-The docstring of a class is its default message. `metadata` travels to callers as google.rpc.ErrorInfo metadata;
+The docstring of a class is its default message. Callers receive `metadata` as google.rpc.ErrorInfo metadata, and
 `field` as a google.rpc.BadRequest field violation.
 """
 
@@ -49,7 +49,7 @@ class InvalidField(RaftschedError):
 
 
 class DependencyCycle(InvalidField):
-    """These jobs depend on each other in a circle."""
+    """The dependencies of these jobs form a cycle."""
 
     reason = "DEPENDENCY_CYCLE"
 
@@ -250,7 +250,7 @@ class NotDeadLetter(RaftschedError):
 
 
 class NoRetryWaiting(RaftschedError):
-    """No retry waits that could be brought forward."""
+    """There is no pending retry to bring forward."""
 
     code = Code.FAILED_PRECONDITION
     reason = "NO_RETRY_WAITING"
@@ -292,14 +292,14 @@ class TooManyRequests(RaftschedError):
 
 
 class DiskFull(RaftschedError):
-    """This node's disk has no room for the request: free some space, or ask another node."""
+    """This node's disk has no space for the request: free some space, or use another node."""
 
     code = Code.RESOURCE_EXHAUSTED
     reason = "DISK_FULL"
 
 
 class DisksNearlyFull(RaftschedError):
-    """The disks of the nodes are nearly full, so no new work is taken: delete jobs, or make room on them."""
+    """The nodes' disks are nearly full, so new work is refused: delete jobs, or free disk space."""
 
     code = Code.RESOURCE_EXHAUSTED
     reason = "DISKS_NEARLY_FULL"
@@ -313,7 +313,7 @@ class NoQuorum(RaftschedError):
 
 
 class OutcomeUnknown(RaftschedError):
-    """No answer from the quorum in time; the request may still be carried out. Repeat it with the same request_id."""
+    """The quorum did not respond in time; the request may still be carried out. Repeat it with the same request_id."""
 
     code = Code.UNAVAILABLE
     reason = "OUTCOME_UNKNOWN"
@@ -327,7 +327,7 @@ class ReadTimeout(RaftschedError):
 
 
 class ClockUnsure(RaftschedError):
-    """This node has not checked its clock yet, so it cannot tell when jobs are due; use another node, or try again."""
+    """This node has not checked its clock yet, so it does not know when jobs are due; use another node, or retry."""
 
     code = Code.UNAVAILABLE
     reason = "CLOCK_UNSURE"
@@ -376,14 +376,14 @@ class NodeNotFound(RaftschedError):
 
 
 class MembershipChangeInProgress(RaftschedError):
-    """Another membership change is still under way; the cluster makes one change at a time."""
+    """Another membership change is still in progress; the cluster makes one change at a time."""
 
     code = Code.FAILED_PRECONDITION
     reason = "MEMBERSHIP_CHANGE_IN_PROGRESS"
 
 
 class LeaderNotReady(RaftschedError):
-    """The newly elected leader is still catching up on earlier decisions; try again."""
+    """The newly elected leader is still catching up on earlier log entries; try again."""
 
     code = Code.FAILED_PRECONDITION
     reason = "LEADER_NOT_READY"
@@ -418,7 +418,7 @@ class KeyNotOwned(RaftschedError):
 
 
 class HelloTimeout(RaftschedError):
-    """The worker has not said hello in time: it was held up, or waited for another node. Connect again."""
+    """The worker did not send Hello in time: it was delayed, or waited for another node. Connect again."""
 
     code = Code.DEADLINE_EXCEEDED
     reason = "HELLO_TIMEOUT"
@@ -432,7 +432,7 @@ class ProtocolViolation(RaftschedError):
 
 
 class BackupNotRead(RaftschedError):
-    """The receiver stopped reading the backup, so the node gave it up. Start the backup again."""
+    """The receiver stopped reading the backup, so the node aborted it. Start the backup again."""
 
     code = Code.DEADLINE_EXCEEDED
     reason = "BACKUP_NOT_READ"
@@ -446,7 +446,7 @@ class WrongCluster(RaftschedError):
 
 
 class StoreCorrupt(RaftschedError):
-    """The data on disk is damaged; the node stops rather than serve it."""
+    """The data on disk is corrupt; the node stops rather than serve it."""
 
     code = Code.INTERNAL
     reason = "STORE_CORRUPT"

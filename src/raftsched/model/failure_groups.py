@@ -1,6 +1,6 @@
-"""Decides which errors are similar: those of one class whose main lines differ only in numbers, ids and addresses.
+"""Groups similar errors: those of one class whose summary lines differ only in numbers, ids and addresses.
 
-Bulk actions match by group inside the state machine, so a change to these rules needs a new level.
+Bulk actions match by group inside the state machine, so a change to these rules needs a new level (see `levels.py`).
 """
 
 import re
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 GROUP_ID_LENGTH = 12
 LINE_MAX_LENGTH = 200
-# More is read than is kept, so that the length of an id does not move the cut.
+# The input is truncated later than the pattern, so that ids of different lengths give the same truncated pattern.
 _READ_LENGTH = 2 * LINE_MAX_LENGTH
 _BLANKS = " \t\r\n"
 _VARYING = re.compile(
@@ -23,7 +23,7 @@ _VARYING = re.compile(
     )""",
     re.ASCII | re.IGNORECASE | re.VERBOSE,
 )
-# Dates, decimals and IP addresses.
+# Collapses the runs of * that dates, decimals and IP addresses leave behind.
 _JOINED = re.compile(r"\*(?:[-+:., ]\*)+")
 
 
@@ -34,7 +34,9 @@ class FailureGroup(NamedTuple):
 
 
 def main_line(error: str) -> str:
-    """The first line. If that only introduces output or a traceback, the last line is added."""
+    """Returns a one-line summary: the first line, plus the last line if the first ends in a colon like a
+    traceback's.
+    """
     first, _, rest = error.strip(_BLANKS).partition("\n")
     first = first.rstrip(_BLANKS)
     return first + " " + rest.rpartition("\n")[2].lstrip(_BLANKS) if rest and first.endswith(":") else first

@@ -1,10 +1,13 @@
-"""The meaning of a grant: its roles, queues, expiry and limits."""
+"""Evaluates grants: their roles, queues, expiry and quotas.
+
+A grant gives a role to a token, a client certificate or a person, optionally restricted to a namespace and queues.
+"""
 
 import hashlib
 
 from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_OPERATOR, ROLE_VIEWER, ROLE_WORKER, Grant, Role
 
-# Stands for all queues, and for every person.
+# The wildcard in a grant's queues, and in the name of a grant for persons.
 ANY = "*"
 GRANTS_MAX = 10_000
 NAME_MAX_LENGTH = 200
@@ -16,12 +19,16 @@ HASH_BYTES = 32
 
 
 def token_hash(token: str) -> bytes:
-    """Tokens are random and long, so a fast hash is safe."""
+    """Returns the hash under which a token is stored. Tokens are long and random, so a fast hash is safe."""
     return hashlib.sha256(token.encode(errors="replace")).digest()
 
 
 def has_role(grant: Grant, needed: int) -> bool:
-    """An admin has every role. A worker has no other."""
+    """Whether the grant includes the role `needed`.
+
+    Roles are ordered from viewer to admin, and each includes the lower ones. The worker role is separate: it includes
+    no other, and only an admin includes it.
+    """
     if ROLE_WORKER in (grant.role, needed):
         return grant.role in (needed, ROLE_ADMIN)
     return grant.role >= needed
@@ -36,7 +43,7 @@ def allows_queue(grant: Grant, queue: str) -> bool:
 
 
 def is_confined(grant: Grant) -> bool:
-    """Whether some namespace or queue is closed to the holder."""
+    """Whether the grant is restricted to one namespace or to certain queues."""
     return bool(grant.namespace) or ANY not in grant.queues
 
 
@@ -45,7 +52,11 @@ def has_expired(grant: Grant, now_ms: int) -> bool:
 
 
 def fill_defaults(grant: Grant) -> None:
-    """A role that brings its own code, or takes executions away, gets no queue but "default" unless it is named."""
+    """Fills in the default queues and quotas.
+
+    Viewers, operators and cluster admins default to all queues. The other roles can create or lease work, so they
+    default to the queue "default" alone.
+    """
     if not grant.queues:
         has_all = grant.role in (ROLE_VIEWER, ROLE_OPERATOR) or is_cluster_admin(grant)
         grant.queues.append(ANY if has_all else "default")

@@ -1,18 +1,20 @@
-"""The handlers that a worker can run."""
+"""Represents the set of handlers that a worker can run, and explains why no worker can run an execution."""
 
 import hashlib
 from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
-# The error class with which a worker of 0.1.0, which names no handlers, fails an execution that it cannot run.
+# A worker of release 0.1.0 does not declare its handlers. It fails an execution that it cannot run with this error
+# class.
 HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
 DIGEST_BYTES = 16
 
 
 class HandlerSet:
-    """The handlers in `names` or, with `all_but`, all others. Immutable; comparing costs the same at any size.
+    """The handlers in `names` or, with `all_but`, all other handlers.
 
-    With a `namespace`, only executions of that namespace count.
+    With a `namespace`, the set matches only executions of that namespace. Sets are immutable and are compared by
+    digest, in constant time.
     """
 
     __slots__ = ("all_but", "digest", "names", "namespace")
@@ -51,25 +53,28 @@ ANY_HANDLER = HandlerSet((), all_but=True)
 
 
 class UnservedReason(Enum):
-    """The reason why no worker of a queue can take an execution."""
+    """The reason why no worker of a queue can run an execution."""
 
     WORKER = auto()
-    # All workers are kept to other namespaces.
+    # The queue has workers, but their tokens restrict all of them to other namespaces.
     NAMESPACE = auto()
     HANDLER = auto()
 
 
 def unserved_reason(worker_groups: Collection[HandlerSet], handler: str, namespace: str) -> UnservedReason | None:
-    """None if one of a queue's crews can take such an execution. An empty `handler` or `namespace` stands for any."""
+    """Returns why no worker of a queue can run the handler in the namespace, or None if a worker can.
+
+    `worker_groups` has the distinct handler sets of the queue's workers. An empty `handler` or `namespace` means any.
+    """
     if not worker_groups:
         return UnservedReason.WORKER
-    if not (serving := [crew for crew in worker_groups if not namespace or crew.serves(namespace)]):
+    if not (serving := [group for group in worker_groups if not namespace or group.serves(namespace)]):
         return UnservedReason.NAMESPACE
-    return UnservedReason.HANDLER if handler and not any(handler in crew for crew in serving) else None
+    return UnservedReason.HANDLER if handler and not any(handler in group for group in serving) else None
 
 
 def describe_unserved(reason: UnservedReason, queue: str, handler: str, namespace: str) -> str:
-    """A sentence without its capital and full stop."""
+    """Describes the reason as a sentence, without an initial capital or a full stop."""
     return {
         UnservedReason.WORKER: f"no worker serves the queue {queue}",
         UnservedReason.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",

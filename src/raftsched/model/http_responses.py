@@ -1,4 +1,4 @@
-"""The reading of another server's HTTP answer, which HTTP handlers and webhooks share."""
+"""Interprets another server's HTTP response, for jobs that call a URL and for alert webhooks."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -7,17 +7,18 @@ from http import HTTPStatus
 
 from raftsched.model.limits import BACKOFF_MAX_MS
 
-# Far above the limits of web servers and proxies. A refused answer would have the request sent again.
+# These bounds are far above those of web servers and proxies, because rejecting a response would cause the request to
+# be sent again.
 HEADER_MAX_BYTES = 4 << 20
 HEADERS_MAX = 10_000
-# Statuses below 500 that mean "not now", with or without Retry-After.
+# The statuses below 500 that are worth a retry, with or without Retry-After.
 RETRYABLE_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:
-    """The delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
+    """Returns the delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
 
-    A date counts from the answer's Date, so that a server with a wrong clock is understood.
+    A date is measured from the response's Date header, so that the delay is right even if the server's clock is wrong.
     """
     text = headers.get("Retry-After", "").strip()
     if text.isascii() and text.replace(".", "", 1).isdigit():

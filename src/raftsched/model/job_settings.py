@@ -1,7 +1,8 @@
-"""The job settings, each described once.
+"""The table of job settings, in which each setting is declared once.
 
-The nodes check, store, answer and compare a setting by its row. The row also gives the command line's option, the key
-in files and their schema, and a line in `job get` and in the dashboard. The type comes from the SDK's JobSpec.
+Nodes use a setting's row to validate, store, return and compare it. The row also generates the command-line option, the
+key in job files and their schema, and a line in `job get` and in the dashboard. The setting's type comes from the SDK's
+JobSpec.
 """
 
 from collections.abc import Mapping
@@ -32,27 +33,27 @@ class Topic(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One field of the profile, and the field of Job that it comes from."""
+    """Maps a field of Job to a field of the profile: the stored record of settings that many jobs share."""
 
     # The path in raftsched.v1.Job and in JobSpec.
     name: str
     # The field of internal.v1.Profile. A duration's field ends in _ms.
     stored: str
-    # A setting without a topic has its option, key and line written by hand.
+    # The heading in the help. Without a topic, no option, key or output line is generated for the setting.
     topic: Topic | None = None
     help: str = ""
     _: KW_ONLY
-    # The least and the greatest value, or length of a text. A setting with bounds needs no code in the nodes.
+    # The minimum and maximum of the value, or of a text's length. Nodes validate a setting with bounds generically.
     bounds: tuple[int, int] | None = None
-    # The kinds of jobs that must not have the setting, each with the words that the error uses for it.
+    # The kinds of job that must not have the setting, each with its description for the error message.
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
-    # The cluster refuses the setting below this level.
+    # The cluster refuses the setting below this level; see `levels.py`.
     level: int = levels.LEVEL_1
-    # The least and the greatest number that people may write. Options and files are checked before a node is asked.
+    # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may also have 0 if `zero` is set.
     written: tuple[int, int | None] = (0, None)
-    # The meaning of a written 0 that stands for the default. Its writer gets these words as a warning.
+    # If 0 selects the default: a description of that default, shown as a warning to a user who writes 0.
     zero: str = ""
-    # The option and its placeholder, and the words in `job get`, where they do not follow from the name.
+    # The option with its placeholder, and the label in `job get`. Empty if they are derived from the name.
     option: str = ""
     label: str = ""
 
@@ -72,26 +73,26 @@ SETTINGS = (
             "Higher priorities are leased first, except for every tenth execution.  [default: 0]",
             bounds=(0, limits.PRIORITY_MAX), written=(0, limits.PRIORITY_MAX)),
     Setting("tenant", "tenant", Topic.QUEUEING,
-            "Owner of the job; tenants take turns within a priority.",
+            "Owner of the job; tenants are served round-robin within a priority.",
             bounds=(0, limits.TENANT_MAX_LENGTH)),
     Setting("jitter", "jitter_ms", Topic.SCHEDULE,
-            "Delay each run by a fixed share of this duration.",
+            "Delay each run by a fixed fraction of this duration.",
             bounds=(0, limits.JITTER_MAX_MS), not_for=_DEPENDENTS),
     Setting("jitter_mode", "jitter_around", Topic.SCHEDULE,
             "Start runs only late (after), or early too (around).  [default: after]",
             not_for=_DEPENDENTS),
     Setting("retry.max_attempts", "max_attempts", Topic.FAILURES,
             "Attempts before an execution becomes a dead letter.  [default: 3]",
-            written=(1, None)),
+            written=(1, None), zero="the default of 3 attempts; write 1 for no retries"),
     Setting("retry.initial_backoff", "initial_backoff_ms", Topic.FAILURES,
             "Delay before the second attempt.  [default: 1s]"),
     Setting("retry.max_backoff", "max_backoff_ms", Topic.FAILURES,
             "Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]"),
     Setting("retry.multiplier", "multiplier", Topic.FAILURES,
             "Growth factor of an exponential backoff.  [default: 2]",
-            option="--backoff-multiplier", written=(1, None)),
+            option="--backoff-multiplier", written=(1, None), zero="the default of 2; write 1 for a constant delay"),
     Setting("retry.jitter", "backoff_jitter", Topic.FAILURES,
-            "Share of the delay that is varied, 0 to 1.  [default: 0]",
+            "Fraction of the delay that is varied, 0 to 1.  [default: 0]",
             option="--backoff-jitter"),
     Setting("retry.backoff", "backoff", Topic.FAILURES,
             "Growth of the delay between attempts.  [default: exponential]"),
@@ -146,7 +147,7 @@ SETTINGS = (
             option="--concurrency-key KEY", written=(1, None)),
     Setting("concurrency_limit", "concurrency_limit", Topic.QUEUEING,
             "Maximum of simultaneous executions for --concurrency-key.  [default: 1]",
-            written=(1, None)),
+            written=(1, None), zero="the default: 1 with a concurrency_key, and no limit without one"),
     Setting("dependencies.rule", "dependency_rule"),
 )
 # fmt: on

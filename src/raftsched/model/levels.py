@@ -1,7 +1,8 @@
-"""Levels: the replicated integer that says which behaviour and which stored formats a cluster uses.
+"""Defines levels: the replicated version number that selects a cluster's behaviour and stored formats.
 
-Replicas of two releases stay equal because both follow the level in the state, not their own release. A change to
-replicated behaviour, the log, stored rows or messages between nodes takes effect only from its level on.
+During a rolling upgrade, replicas of two releases stay identical because both follow the level in the replicated state,
+not their own release. A change to replicated behaviour, the log, stored rows or messages between nodes takes effect
+only once the cluster has reached the level that introduces it.
 """
 
 from dataclasses import dataclass, replace
@@ -13,10 +14,10 @@ LEVEL_2 = 2
 LEVEL_3 = 3
 LEVEL_4 = 4
 
-# The first release that runs each level.
+# The first release that supports each level.
 RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0", LEVEL_3: "0.3.0", LEVEL_4: "0.4.0"}
 
-# The levels that this release runs.
+# The range of levels that this release supports.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_4
 
@@ -25,26 +26,29 @@ def require(needed: int, current: int, *, field: str) -> None:
     """Raises NodeTooOld for a request field that needs a level above the cluster's."""
     if current < needed:
         release = RELEASE_OF_LEVEL[needed]
-        message = f"needs level {needed}: raftsched {release} or later on every node, and no hold on the upgrade"
+        message = f"needs level {needed}: raftsched {release} or later on every node, and no [upgrade] hold = true"
         raise NodeTooOld(message, field=field, release=release)
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """The program that a node runs: its name for people, and the levels that it can run."""
+    """The software that a node runs: its version, and the range of levels that it supports."""
 
     name: str
     lowest: int = LOWEST
     highest: int = HIGHEST
-    # The node's settings keep the level where it is.
+    # True if the node's setting `upgrade_hold` pins the cluster's level, so that it does not rise.
     pins_level: bool = False
 
     def at_level(self, level: int) -> "Release":
-        """The levels left to a node whose state has this level, since the level never falls."""
+        """Returns the release as limited by a state at `level`.
+
+        A level never falls, so the lower levels are ruled out.
+        """
         return replace(self, lowest=max(self.lowest, level))
 
     def is_compatible_with(self, other: "Release") -> bool:
-        """Whether both can run some level. Only then do two nodes talk."""
+        """Whether the two releases support a common level. Two nodes connect only if they do."""
         return self.lowest <= other.highest and other.lowest <= self.highest
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Every bound on what callers and workers may send, with its reason. Times in milliseconds, sizes in bytes."""
+"""Every bound on what callers and workers may send, with its reason. Times are in milliseconds, sizes in bytes."""
 
 SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
@@ -6,7 +6,7 @@ HOUR_MS = 60 * MINUTE_MS
 DAY_MS = 24 * HOUR_MS
 YEAR_MS = 365 * DAY_MS + 6 * HOUR_MS
 
-# The clock of a node that takes a request is closer than this to the replicated clock. Nodes aim at two seconds.
+# The clock of a node that accepts a request is within this distance of the replicated clock. Nodes aim for two seconds.
 CLOCK_SKEW_MS = MINUTE_MS
 
 # A DNS label's length: namespaces and queues end up in metric labels, host names and file names.
@@ -15,7 +15,7 @@ QUEUE_MAX_LENGTH = 63
 # Long enough for a path-like name, short enough for a column of a table.
 NAME_MAX_LENGTH = 200
 HANDLER_MAX_LENGTH = 200
-# The store interns tenants under keys of at most 510 bytes, and a character may take four.
+# The store uses a tenant's name in a key of at most 510 bytes, and a character may take four bytes.
 TENANT_MAX_LENGTH = 100
 # RFC 6838 allows 127 + 1 + 127 characters in a media type; the rest is for a parameter such as charset.
 CONTENT_TYPE_MAX_LENGTH = 300
@@ -24,122 +24,127 @@ WORKER_NAME_MAX_LENGTH = 200
 
 # A job's payload is an argument, not a data set: it goes through the log of every node.
 PAYLOAD_MAX_BYTES = 256 * 1024
-# The bounds of one create, so that a batch stays one log entry that a follower receives in one message.
+# These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
-# Creates in one message that stand alone: each is a command of its own, and all are answered together.
+# The independent creates in one BulkCreateJobs call. Each is a separate command, and one response covers them all.
 BULK_MAX_REQUESTS = 1_000
 
-# Jobs that one job may wait for: a lease names them all to its worker.
+# The upstreams of one job. A lease lists them all to the worker.
 UPSTREAMS_MAX_COUNT = 500
-# Dependencies that one create may hold in all: each is two rows in one log entry.
+# The total dependencies in one create. Each writes two rows, all within one log entry.
 EDGES_MAX_COUNT = 50_000
 WORKFLOW_MAX_NODES = 10_000
 NODE_NAME_MAX_LENGTH = 100
 # A handler's result goes through the log of every node, as a payload does.
 RESULT_MAX_BYTES = 64 * 1024
 
-# Why a job is paused: a sentence or two for whoever finds it so.
+# The reason for a pause needs a sentence or two.
 PAUSE_NOTE_MAX_LENGTH = 500
 PAUSED_QUEUES_MAX = 100_000
 
-# A job that may fail more often in a row is never paused for it.
+# A higher threshold of consecutive failures would in practice never pause the job.
 PAUSE_AFTER_FAILURES_MAX = 10_000
 
-# The ticks fit in one log entry below a megabyte, and cover a year at one every five minutes.
+# This many ticks fit in one log entry below a megabyte, and cover about a year at one every five minutes.
 BACKFILL_MAX_TICKS = 100_000
-# Each execution of a backfill is a step of its own.
+# Each execution of a backfill is fired separately, so its rate is bounded.
 BACKFILL_INTERVAL_MIN_MS = 100
 BACKFILL_INTERVAL_MAX_MS = DAY_MS
 
-# Labels are for filters. A row is read whole to answer a list, so it stays small.
+# Labels are for filters. A list reads each job's whole row, so the row must stay small.
 LABELS_MAX_COUNT = 32
 LABEL_KEY_MAX_LENGTH = 63
 LABEL_VALUE_MAX_LENGTH = 200
 
-# A priority is one decimal digit, since each makes lanes of its own in the ready queue.
+# There are few priorities, because each one splits the ready queue into further subqueues.
 PRIORITY_MAX = 9
 
-# A backoff capped at an hour makes 10,000 attempts last more than a year: that is retrying for ever.
+# With a backoff capped at an hour, 10,000 attempts last more than a year, which amounts to retrying forever.
 MAX_ATTEMPTS_MAX = 10_000
 MAX_ATTEMPTS_DEFAULT = 3
 INITIAL_BACKOFF_DEFAULT_MS = SECOND_MS
 MAX_BACKOFF_DEFAULT_MS = HOUR_MS
-# A job whose next attempt is further away than this has been forgotten, not delayed.
+# A longer backoff would in effect abandon the execution.
 BACKOFF_MAX_MS = 30 * DAY_MS
 MULTIPLIER_DEFAULT = 2.0
 # At 100, the third delay is already 10,000 times the first.
 MULTIPLIER_MAX = 100.0
 
-# A worker has to hold its lease all the while; a longer process is a service, not a job.
+# A worker must keep its lease for the whole run. A process that runs longer is a service, not a job.
 RUN_TIMEOUT_MAX_MS = 30 * DAY_MS
-# Jitter spreads a herd; beyond an hour it changes the schedule. Tick tables keep their past for this long.
+# Jitter spreads a thundering herd; more than an hour would change the schedule. Tick tables, the replicated lists of a
+# cron schedule's ticks, keep past ticks for this long.
 JITTER_MAX_MS = HOUR_MS
 # Sub-second scheduling is out of scope.
 INTERVAL_MIN_MS = SECOND_MS
 INTERVAL_MAX_MS = 10 * YEAR_MS
 # A run_at further away is more often a mistake than a plan.
 HORIZON_MS = 100 * YEAR_MS
-# Cron expressions with every minute of an hour listed are under 200 characters a field.
+# A field that lists every minute of an hour has under 200 characters.
 CRON_MAX_LENGTH = 1_000
-# A person can oversee so many in one schedule.
+# A schedule with more parts than this would be too hard to understand.
 EXPRESSIONS_MAX = 32
 EXCLUSIONS_MAX = 32
 CALENDARS_MAX = 8
-# A calendar of some decades of holidays; a row of at most some 100 KB.
+# These bounds allow decades of holidays, and keep a calendar's row to about 100 KB.
 CALENDAR_DATES_MAX = 5_000
 CALENDAR_WINDOWS_MAX = 1_000
-# A schedule without a tick for a century counts as over, and its jobs would be completed.
+# A window must be well below a century, because a schedule without a tick for that long counts as ended.
 CALENDAR_WINDOW_MAX_MS = 50 * YEAR_MS
-# Moving to another day is for schedules of a few times a day; a more frequent schedule is left out, or goes on.
+# Moving ticks to another day suits only schedules with few ticks a day. A more frequent schedule must exclude them.
 MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
 
-# Leases that an execution may lose for any reason. From level 2 on, suspicion.py finds one that crashes workers sooner.
+# The leases that an execution may lose, for any reason, before it becomes a dead letter. From level 2 on, suspicion.py
+# stops an execution that crashes workers sooner.
 MAX_LOST_LEASES = 20
-# An error message is for people; a stack trace fits, a core dump does not.
+# An error message is read by people. A stack trace fits, but a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
-# The end of an attempt's output: about a hundred lines.
+# The tail of an attempt's output that is kept: about a hundred lines.
 OUTPUT_MAX_BYTES = 8 * 1024
-# A storage service's cursor fits several times.
+# A typical pagination cursor of a storage service fits several times.
 PROGRESS_MAX_BYTES = 4 * 1024
 PROGRESS_MESSAGE_MAX_LENGTH = 500
 RETENTION_AGE_MIN_MS = SECOND_MS
 RETENTION_AGE_MAX_MS = 10 * YEAR_MS
-# Finding the oldest kept execution takes as many steps.
+# Finding the oldest execution to keep reads this many executions.
 RETENTION_EXECUTIONS_MAX = 100_000
-# A claim must outlast any second attempt; beyond a year it would be a database.
 DEDUP_KEY_MAX_LENGTH = 200
-# Each answer may hold a result of the largest size.
+# The outcome of each request may contain a result of the maximum size.
 DEDUP_BULK_MAX_REQUESTS = 250
+# A claim must outlast any retry. Keys that are needed for more than a year belong in a database.
 DEDUP_KEEP_MIN_MS = SECOND_MS
 DEDUP_KEEP_DEFAULT_MS = 7 * DAY_MS
 DEDUP_KEEP_MAX_MS = YEAR_MS
-# An error's class and its bases: deep hierarchies have some ten.
+# These bound an error's class and its base classes. Deep hierarchies have about ten.
 ERROR_CLASS_MAX_LENGTH = 200
 ERROR_CLASSES_MAX_COUNT = 16
 NON_RETRYABLE_MAX_COUNT = 32
 # Retries for longer than a year amount to no limit.
 MAX_ELAPSED_MAX_MS = YEAR_MS
 
-# The occurrences in an overlap queue; more would be an outage, not a delay.
+# The occurrences that may wait in a job's overlap queue. A longer queue indicates an outage, not a delay.
 OVERLAP_QUEUE_DEFAULT = 100
 OVERLAP_LIMIT_MAX = 1_000
-# A due time that is missed by no more than this is not late: a node may be busy, the clock's own steps are smaller.
+# An occurrence counts as missed only if it fires later than this. The margin allows for a busy node, and exceeds the
+# steps in which the replicated clock advances.
 MISSED_AFTER_MS = SECOND_MS
-# With CATCH_UP_POLICY_NONE an occurrence may be so late, unless it was missed in a pause: an election is no outage.
+# With CATCH_UP_POLICY_NONE, an occurrence still runs if it is at most this late and was not missed during a pause. This
+# keeps a leader election from skipping runs.
 CATCH_UP_NONE_WINDOW_MS = MINUTE_MS
-# Missed occurrences of one job that run at most, the latest ones: a week of minutes. Tick tables keep as many.
+# At most this many of a job's latest missed occurrences run: a week at one per minute. Tick tables keep as many past
+# ticks.
 CATCH_UP_MAX = 10_000
 CATCH_UP_WINDOW_MAX_MS = 10 * YEAR_MS
 CATCH_UP_INTERVAL_MAX_MS = DAY_MS
-# A worker that comes a month late is for another occurrence.
+# A start that is more than a month late is of no use for its occurrence.
 START_DEADLINE_MAX_MS = 30 * DAY_MS
 
 PAGE_SIZE_DEFAULT = 100
 PAGE_SIZE_MAX = 1_000
-# This server's own tokens are far shorter.
+# The page tokens that nodes issue are far shorter.
 PAGE_TOKEN_MAX_LENGTH = 1_024
 REPLAY_MAX_EXECUTIONS = 1_000
 
@@ -147,15 +152,16 @@ SESSION_QUEUES_MAX = 64
 SESSION_HANDLERS_MAX = 10_000
 NODE_ID_MAX = 65_535
 
-# This is more than any cluster's workers, and few enough to hold all limits in memory.
+# The number of rate and concurrency limits. It exceeds any cluster's number of workers, and is small enough to keep all
+# limits in memory.
 LIMITS_MAX = 10_000
 CONCURRENCY_MAX = 1_000_000
 RATE_PER_S_MIN = 0.001
 RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
-# A turn of more executions than that is no turn.
+# A tenant's weight is its round-robin quantum. A larger quantum would keep other tenants waiting too long.
 WEIGHT_MAX = 100
-# A concurrency key and its namespace are interned under a key of at most 510 bytes, and a character may take four.
+# The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100
-# The executions of one job among which a command looks for unfinished ones.
+# A search for a job's unfinished executions scans at most this many of its newest executions.
 HISTORY_SEARCH_MAX = 1_000

@@ -1,11 +1,11 @@
-"""Counters and histograms with a bounded number of label sets. One thread writes a meter; any thread may read it."""
+"""Counters and histograms with bounded label cardinality. One thread writes a meter; any thread may read it."""
 
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 
-# Stands for all names beyond a bound.
+# The label value that replaces names once a meter has reached its limit of label sets.
 OTHER = "other"
-# Long enough for a daily job to keep its series.
+# A series is dropped after this long without an observation. It is long enough for a daily job to keep its series.
 IDLE_MS = 26 * 3_600_000
 
 DISK_BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0)
@@ -33,7 +33,11 @@ class Series:
 
 
 class Meter:
-    """Keeps `most` label sets. In further sets, the first `names` labels become OTHER. An idle set gives way."""
+    """A metric with one Series for each label set.
+
+    Once there are `most` label sets, the first `names` labels of any further set are replaced by OTHER. A set that is
+    idle for IDLE_MS is dropped, which frees its slot.
+    """
 
     def __init__(self, *, most: int, names: int, bounds: Sequence[float] = ()) -> None:
         self._most = most
@@ -43,6 +47,7 @@ class Meter:
         self._pruned_ms = 0
 
     def of(self, labels: Labels, now_ms: int) -> Series:
+        """Returns the series for the labels, creating it if necessary, and records that it is in use."""
         if abs(now_ms - self._pruned_ms) > IDLE_MS // 100:
             self._series, self._pruned_ms = self.read(now_ms), now_ms
         if labels not in self._series and len(self._series) >= self._most:
@@ -53,8 +58,9 @@ class Meter:
         return series
 
     def read(self, now_ms: int) -> dict[Labels, Series]:
+        """Returns the series that are not idle."""
         return {labels: one for labels, one in self._series.copy().items() if abs(now_ms - one.last_ms) < IDLE_MS}
 
 
-# `Meter.read`, or a function that stands in for it.
+# The type of `Meter.read`, and of the functions that replace it.
 Reader = Callable[[Meter, int], dict[Labels, Series]]

@@ -1,4 +1,4 @@
-"""Parts of English sentences: lists, counts, times, spans and callers."""
+"""Formats lists, counts, times, durations and callers for human-readable messages."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -24,7 +24,7 @@ def counted(count: int, noun: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """The text with a capital letter and one full stop."""
+    """Returns the text with an initial capital and one full stop."""
     return text[:1].upper() + text[1:].removesuffix(".") + "." if text else ""
 
 
@@ -46,14 +46,15 @@ def moment(time_ms: int, time_zone: str) -> str:
 
 
 def rough_span(span_ms: int) -> str:
-    """A duration in at most two units: "3h20m"."""
+    """Returns a duration rounded down to at most two units, such as "3h20m"."""
     unit_ms = HOUR_MS if span_ms >= DAY_MS else 60 * SECOND_MS if span_ms >= HOUR_MS else SECOND_MS
     return format_duration(max(0, span_ms - span_ms % unit_ms))
 
 
 def caller_name(caller: audit_pb2.Caller) -> str:
-    """The caller's name, marked if it is only the client's own statement; empty for an anonymous caller."""
-    if caller.proof == audit_pb2.CALLER_PROOF_STATED:
+    """Returns the caller's name, with "(stated)" if it is not authenticated; empty for an anonymous caller."""
+    if caller.proof == audit_pb2.CALLER_PROOF_STATED:  # released name
         return f"{caller.name} (stated)"
-    proven = f"token {caller.name}" if caller.proof == audit_pb2.CALLER_PROOF_TOKEN else caller.name
-    return f"{caller.stated_name} (stated, with {proven})" if caller.stated_name else proven
+    is_token = caller.proof == audit_pb2.CALLER_PROOF_TOKEN  # released name
+    authenticated = f"token {caller.name}" if is_token else caller.name
+    return f"{caller.stated_name} (stated, with {authenticated})" if caller.stated_name else authenticated

@@ -1,4 +1,4 @@
-"""A job's schedule of any kind, with what previews and explanations ask of it: ticks, marks and words."""
+"""Gives previews and explanations one interface to cron, interval and one-off schedules."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ class Plan:
     cron: CronSchedule | None = None
     first_ms: int = 0
     every_ms: int = 0
-    # The end of an interval; 0: none.
+    # The exclusive end of an interval schedule; 0 if it has none.
     end_ms: int = 0
 
     @property
@@ -30,7 +30,7 @@ class Plan:
         )
 
     def ticks(self, after_ms: int, count: int, until_ms: int | None = None) -> Sequence[int]:
-        """Up to `count` ticks after one time and up to another."""
+        """Returns up to `count` ticks that are later than `after_ms` and not later than `until_ms`."""
         if count <= 0:
             return ()
         if self.cron is not None:
@@ -42,11 +42,13 @@ class Plan:
         return range(first_ms, end_ms, self.every_ms)[:count]
 
     def marks(self, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
-        """See annotations_between."""
+        """Returns the schedule's annotations in the range, and whether the list is complete; see
+        `annotations_between`.
+        """
         return annotations_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
 
 
 def compare_ticks(old_ms: Sequence[int], new_ms: Sequence[int], count: int) -> list[tuple[int, bool, bool]]:
-    """The first `count` times of two lists of ticks, each with whether the old and the new list have it."""
+    """Merges two lists of ticks. Returns the first `count` times, each as (time, in the old list, in the new list)."""
     old, new = set(old_ms), set(new_ms)
     return [(time_ms, time_ms in old, time_ms in new) for time_ms in sorted(old | new)[:count]]

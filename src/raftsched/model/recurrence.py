@@ -1,4 +1,4 @@
-"""A whole recurring schedule as one value: the input from which ticks are evaluated."""
+"""The definition of a cron schedule as one immutable value, from which `tick_search.py` computes ticks."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -15,7 +15,7 @@ class Gap(IntEnum):
 
 
 class Fold(IntEnum):
-    """The policy for a fixed time of day that comes twice; numbered as raftsched.v1.FoldPolicy."""
+    """The policy for a fixed time of day that occurs twice; numbered as raftsched.v1.FoldPolicy."""
 
     FIRST = 1
     LAST = 2
@@ -24,9 +24,9 @@ class Fold(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class CronSchedule:
-    """The ticks of all expressions, once where they coincide, without the excluded ones. Times in milliseconds.
+    """A schedule that fires at the times of all its `expressions`, except at the times of `exclude` and `calendars`.
 
-    Expressions are those of cron.py. `start_ms`: none before it. `end_ms`: none at or after it.
+    Expressions have the syntax of cron.py, and ticks that coincide fire once. All ticks lie in [start_ms, end_ms).
     """
 
     expressions: tuple[str, ...]
@@ -40,8 +40,10 @@ class CronSchedule:
 
 
 class Exclusion:
-    """A cron expression whose times are left out, by the wall clock: with five fields every instant of a minute that
-    matches, with six the second."""
+    """A cron expression whose local times are excluded from a schedule.
+
+    With five fields it excludes each matching minute entirely, and with six fields the matching seconds.
+    """
 
     def __init__(self, expression: str) -> None:
         cron = parse_cron(expression)
@@ -49,7 +51,7 @@ class Exclusion:
         self._hours = frozenset(cron.hours)
         self._seconds_of_hour = frozenset(cron.seconds_of_hour)
         self._step_s = 1 if cron.has_seconds else 60
-        # The exclusion leaves nothing of the days that it matches.
+        # True if the exclusion covers every time of the days that it matches.
         self.takes_whole_days = len(cron.hours) == 24 and len(cron.seconds_of_hour) * self._step_s == 3600
         self._day = -(1 << 62)
         self._day_matches = False
@@ -60,7 +62,7 @@ class Exclusion:
         return self._day_matches
 
     def has(self, wall_s: int) -> bool:
-        """Whether a time of the wall clock, as seconds since 1970-01-01T00:00, is left out."""
+        """Whether a local time, in seconds since 1970-01-01T00:00, is excluded."""
         second = wall_s % DAY_S
         return (
             second // 3600 in self._hours

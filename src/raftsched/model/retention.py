@@ -1,4 +1,4 @@
-"""The cluster's default retention, and the number of dead letters that raises an alarm."""
+"""The cluster's default retention periods, and the number of dead letters that raises an alarm."""
 
 from dataclasses import dataclass
 
@@ -16,19 +16,20 @@ AUDIT_RECORDS_MAX = 10**12
 
 @dataclass(frozen=True, slots=True)
 class RetentionSettings:
-    """One node's settings; those of the leader count. Raises InvalidField."""
+    """One node's retention settings. Only the current leader's settings take effect. Raises InvalidField."""
 
-    # The age of executions, skipped ranges and closed sessions, from their end; 0: for ever.
+    # How long executions, ranges of skipped occurrences and closed sessions are kept after they end; 0 means forever.
     age_ms: int = DEFAULT_AGE_MS
-    # The number of each job's newest executions that are kept; 0: any number.
+    # The number of each job's newest executions that are kept; 0 means no limit.
     executions: int = 0
-    # The age of idempotency keys, from the first request; 0: for ever.
+    # How long request ids are kept after the first request; 0 means forever.
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
-    # More dead letters raise an alarm: none is ever dropped. 0: never.
+    # An alarm is raised above this number of dead letters; 0 disables it. Dead letters are never dropped.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA
-    # The age of audit records; 0: for ever.
+    # How long audit records are kept; 0 means forever.
     audit_age_ms: int = DEFAULT_AUDIT_AGE_MS
-    # The most audit records of one-offs' creates, and the most of all other changes; 0: any number.
+    # The maximum number of audit records; 0 means no limit. It applies separately to the creation of one-off jobs and
+    # to all other changes.
     audit_records: int = DEFAULT_AUDIT_RECORDS
 
     def __post_init__(self) -> None:

@@ -1,7 +1,8 @@
-"""Whether a failed execution is tried again, and how long it waits for that.
+"""Decides whether a failed execution is retried, and computes its backoff.
 
 Replicas must agree to the millisecond. The float settings (multiplier, jitter) are first turned into exact integer
-ratios, and all arithmetic after that is on integers: neither the C library's pow() nor a rounding mode has a say.
+ratios, and all further arithmetic uses integers. So the result depends neither on the C library's pow() nor on a
+rounding mode.
 """
 
 from collections.abc import Collection, Iterable
@@ -10,14 +11,14 @@ from functools import lru_cache
 from raftsched.model.jitter import mix64
 from raftsched.v1 import job_pb2
 
-# Growth is kept in fixed point with so many binary digits after the point.
+# The growth factor is a fixed-point number with this many fractional bits.
 _SCALE_BITS = 32
-# The class of the failure that ends a run timeout, whether the cluster or the worker noticed it first.
+# The error class of an attempt that exceeded its run timeout, whether the cluster or the worker noticed it first.
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 
 
 def is_retryable(error_classes: Iterable[str], non_retryable: Collection[str]) -> bool:
-    """Whether neither the error's class nor one that it derives from is among those that are not retried."""
+    """Whether an error may be retried. `error_classes` has the error's class and its base classes."""
     return not any(name in non_retryable for name in error_classes)
 
 
@@ -31,13 +32,13 @@ def backoff_ms(
     jitter: float,
     backoff: int = job_pb2.BACKOFF_EXPONENTIAL,
 ) -> int:
-    """Delay after the failure of `attempt` (from 1), never above max_ms.
+    """Returns the delay after the failure of `attempt` (from 1), which is at most max_ms.
 
-    `backoff`, a value of raftsched.v1.Backoff, says how it grows from initial_ms: exponentially, to initial_ms ×
-    multiplier^(attempt - 1); linearly, to initial_ms × attempt; or, FIXED, not at all.
+    `backoff`, a value of raftsched.v1.Backoff, says how the delay grows. EXPONENTIAL gives initial_ms ×
+    multiplier^(attempt - 1), LINEAR gives initial_ms × attempt, and FIXED gives initial_ms.
 
-    `jitter` (0–1) is the share of that delay that varies: the result lies in [delay × (1 - jitter), delay], chosen by
-    a hash of execution and attempt.
+    `jitter` (0–1) is the fraction of that delay that varies: the result lies in [delay × (1 - jitter), delay], chosen
+    by a hash of execution and attempt.
     """
     if backoff == job_pb2.BACKOFF_FIXED:
         delay_ms = min(initial_ms, max_ms)
@@ -61,11 +62,11 @@ def _full_delay_ms(attempt: int, initial_ms: int, max_ms: int, multiplier: float
     one = 1 << _SCALE_BITS
     numerator, denominator = max(multiplier, 1.0).as_integer_ratio()
     factor = (numerator << _SCALE_BITS) // denominator
-    # Growth beyond this is cut off by max_ms anyway; holding every product to it keeps the numbers small.
+    # Growth beyond this is cut off by max_ms anyway. Capping every product here keeps the numbers small.
     enough = (max_ms << _SCALE_BITS) // initial_ms + 1
     growth = one
     exponent = max(attempt, 1) - 1
-    # Square and multiply: fourteen rounds for attempt 10,000.
+    # Exponentiation by squaring needs fourteen rounds for attempt 10,000.
     while exponent and growth < enough:
         if exponent & 1:
             growth = min(growth * factor >> _SCALE_BITS, enough)

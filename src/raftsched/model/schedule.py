@@ -1,6 +1,8 @@
-"""Ticks: the instants at which a recurring schedule fires, in milliseconds since the epoch.
+"""Computes ticks: the instants at which a recurring schedule fires, in milliseconds since the epoch.
 
-Only nodes that propose evaluate schedules; replicas look ticks up in the tables those nodes replicate.
+The state machine never evaluates a cron expression, because nodes may have different tz databases. The node that
+proposes a command computes the ticks, and replicates them as the schedule's *tick table*. The leader extends each table
+with ExtendTicks commands.
 """
 
 from dataclasses import dataclass, field
@@ -13,25 +15,27 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import TZDATA, ZoneData, zone
 
-# A new schedule's table: enough for a minutely job to last until the table is extended, long after one heartbeat.
+# The size of a new tick table. It lasts a job that fires every minute for an hour, which leaves ample time to extend
+# it.
 INITIAL_TICKS = 64
-# The most ticks in one ExtendTicks: a log entry stays small, and a call short.
+# The maximum number of ticks in one ExtendTicks command, which keeps the log entry small and its computation short.
 EXTEND_TICKS = 512
-# Ticks further away are evaluated later, by a tz database that may have changed meanwhile...
+# Ticks further away than this are computed later, because the tz database may change until then.
 TICK_HORIZON_MS = 400 * DAY_MS
-# ...but for rare ones (29 February) this many are always known.
+# This many ticks are computed even beyond the horizon, for schedules with rare ticks such as 29 February.
 MIN_TICKS = 4
-# Where exclusions leave a tick here and there, a batch ends once so many times were looked at: its leader sends no
-# heartbeats meanwhile.
+# A batch ends after this many candidates (times that the expression matches), even if exclusions left few ticks. The
+# leader sends no heartbeats while it computes a batch.
 BATCH_MAX_CANDIDATES = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class TickBatch:
-    """Coming ticks, strictly ascending. `is_final`: there are no more after these.
+    """A batch of future ticks, strictly ascending.
 
-    Neither ticks nor final: there is none up to `searched_ms`, where the search may be taken up. `candidates`: how many
-    times were looked at for it.
+    `is_final` means that the schedule has no ticks after these. A batch that is empty and not final has no tick up to
+    `searched_ms`, from where the search can resume. `candidates` is the batch's cost: the number of matching times that
+    were examined.
     """
 
     ticks_ms: list[int]
@@ -60,10 +64,10 @@ def check_schedule(schedule: CronSchedule) -> None:
 
 
 def ticks_after(schedule: CronSchedule, after_ms: int, *, count: int, until_ms: int | None = None) -> list[int]:
-    """The first `count` ticks later than `after_ms` and not later than `until_ms`, strictly ascending.
+    """Returns the first `count` ticks later than `after_ms` and not later than `until_ms`, strictly ascending.
 
-    Shorter only at `until_ms`, when the schedule ends, at the end of the calendar (year 9998), and, without `until_ms`,
-    after a long search in vain. Raises as check_schedule does.
+    The list is shorter if the search reaches `until_ms`, the schedule's end or the year 9998. Without `until_ms`, it is
+    also shorter if a long search finds no further tick. Raises like check_schedule.
     """
     check_schedule(schedule)
     ticks_ms: list[int] = []
@@ -82,12 +86,14 @@ def ticks_after(schedule: CronSchedule, after_ms: int, *, count: int, until_ms: 
 
 
 def initial_ticks(schedule: CronSchedule, now_ms: int, zones: ZoneData = TZDATA) -> TickBatch:
-    """The ticks after `now_ms` in a new schedule's table: up to 64, at least 4 if there are so many."""
+    """Returns the ticks after `now_ms` for a new tick table: up to 64, and at least 4 if the schedule has that many."""
     return more_ticks(schedule, now_ms, now_ms, limit=INITIAL_TICKS, zones=zones)
 
 
 def recent_ticks(schedule: CronSchedule, now_ms: int) -> list[int]:
-    """The ticks up to a node's `now_ms` that may still be to come by the replicated clock."""
+    """Returns the ticks up to a node's `now_ms` that may still be in the future by the replicated clock,
+    which may lag.
+    """
     search = TickSearch(schedule, (now_ms - CLOCK_SKEW_MS) // 1000)
     return list(takewhile(lambda tick_ms: tick_ms <= now_ms, (tick_s * 1000 for tick_s in search)))
 
@@ -95,9 +101,9 @@ def recent_ticks(schedule: CronSchedule, now_ms: int) -> list[int]:
 def more_ticks(
     schedule: CronSchedule, last_tick_ms: int, now_ms: int, *, limit: int = EXTEND_TICKS, zones: ZoneData = TZDATA
 ) -> TickBatch:
-    """The ticks that follow a table's last one, without a hole however long ago that was: at least 4, at most `limit`.
+    """Returns up to `limit` ticks that directly follow a tick table's last tick, however long ago that was.
 
-    Fewer than 4 when the schedule ends, or after a long search.
+    The batch has at least MIN_TICKS ticks, unless the schedule ends or the search takes too long.
     """
     search = TickSearch(schedule, last_tick_ms // 1000, zones)
     ticks_ms: list[int] = []
@@ -113,8 +119,11 @@ def more_ticks(
 
 
 def first_interval_tick(every_ms: int, start_ms: int | None, now_ms: int) -> int:
-    """First occurrence of an interval registered at `now_ms`: one interval later, or `start_ms`, or, when that is past,
-    the next multiple of the interval after it that is later than `now_ms`."""
+    """Returns the first tick of an interval schedule that is registered at `now_ms`.
+
+    Without `start_ms`, that is one interval from now. A `start_ms` that is not in the past is itself the first tick.
+    Otherwise it is the first time after `now_ms` that lies a whole number of intervals after `start_ms`.
+    """
     if start_ms is None:
         return now_ms + every_ms
     if start_ms >= now_ms:
@@ -123,10 +132,10 @@ def first_interval_tick(every_ms: int, start_ms: int | None, now_ms: int) -> int
 
 
 def next_interval_tick(every_ms: int, anchor_ms: int, after_ms: int) -> int:
-    """The first time later than `after_ms` that is a whole number of intervals away from `anchor_ms`."""
+    """Returns the first time later than `after_ms` that is a whole number of intervals away from `anchor_ms`."""
     return after_ms + every_ms - (after_ms - anchor_ms) % every_ms
 
 
 def latest_interval_tick(every_ms: int, anchor_ms: int, now_ms: int) -> int:
-    """The last time not later than `now_ms` that is a whole number of intervals away from `anchor_ms`."""
+    """Returns the last time not later than `now_ms` that is a whole number of intervals away from `anchor_ms`."""
     return now_ms - (now_ms - anchor_ms) % every_ms

@@ -1,4 +1,8 @@
-"""Finds the places where clock changes, calendars and exclusions move a schedule's ticks or leave them out."""
+"""Annotates a schedule with the places where clock changes, calendars and exclusions move or remove its ticks.
+
+Schedule previews, forecasts and `raftsched why` show the annotations; the API calls them ScheduleMark. A *gap* is local
+time that is skipped when clocks go forward, and a *fold* is local time that repeats when they go back.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -14,7 +18,8 @@ from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, Span, spans_of_year, year_bounds_s, year_of, zone
 
 MAX_ANNOTATIONS = 1_000
-# The most ticks that one search judges. It exceeds the year of 96 ticks a day that a moving calendar may look back.
+# The maximum number of ticks that one search examines. It exceeds the furthest that a search may have to scan back for
+# moved ticks, which is a year of 96 ticks a day.
 MAX_EXAMINED_TICKS = 40_000
 
 
@@ -33,7 +38,7 @@ class AnnotationKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Annotation:
-    """See raftsched.v1.ScheduleMark."""
+    """One annotation. raftsched.v1.ScheduleMark describes the fields."""
 
     kind: AnnotationKind
     time_ms: int
@@ -44,7 +49,7 @@ class Annotation:
 
 
 def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
-    """The marks after one time and up to another, in order, and whether these are all."""
+    """Returns the annotations in (after_ms, until_ms] in order of time, and whether the list is complete."""
     after_ms = max(after_ms, (schedule.start_ms or after_ms) - 1, year_bounds_s(FIRST_YEAR)[0] * 1000)
     until_ms = min(until_ms, (schedule.end_ms or TICKS_END_MS) - 1, TICKS_END_MS - 1)
     if until_ms <= after_ms:
@@ -58,7 +63,10 @@ def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) ->
 
 
 def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[Span]:
-    """The spans that begin with a clock change in this time. A fold counts for as long as its times come twice."""
+    """Yields the spans that begin with a clock change in the range.
+
+    A fold is included if either pass of its repeated times overlaps the range.
+    """
     for year in range(year_of(after_ms // 1000), year_of(until_ms // 1000) + 1):
         for span in spans_of_year(time_zone, year):
             fold_s = max(0, span.offset_before_s - span.offset_s)
@@ -77,7 +85,7 @@ def change_words(change: Span) -> str:
 
 
 def clock_change_annotations(schedule: CronSchedule, change: Span) -> list[Annotation]:
-    """The effects of a clock change on the ticks that it skips or repeats; empty if there are none."""
+    """Returns annotations for the ticks that a clock change skips or repeats; empty if there are none."""
     coverage = _Coverage(schedule)
     low_s, high_s = sorted((change.start_s + change.offset_before_s, change.start_s + change.offset_s))
     is_gap = change.offset_s > change.offset_before_s
@@ -121,7 +129,10 @@ def _clock_change_annotation(
 
 
 def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -> tuple[list[Annotation], bool]:
-    """The marks of calendars and exclusions. A tick that moves into the range has its mark too."""
+    """Returns the annotations of calendars and exclusions, and whether the list is complete.
+
+    It includes earlier ticks that move into the range.
+    """
     if not (schedule.calendars or schedule.exclude):
         return [], True
     coverage, search, time_zone = _Coverage(schedule), TickSearch(schedule, after_s), zone(schedule.time_zone)
@@ -151,7 +162,10 @@ def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -
 
 
 def _wanted_s(schedule: CronSchedule, wall_s: int) -> int:
-    """The wall-clock time that a tick was meant for, which is earlier if a gap has shifted it."""
+    """Returns the local time that a tick's expression matched.
+
+    It is earlier than `wall_s` if a gap shifted the tick.
+    """
     crons = map(parse_cron, schedule.expressions)
     return max((time_s for cron in crons for time_s in cron.local_times(wall_s - DAY_S, wall_s + 1)), default=wall_s)
 
@@ -173,7 +187,7 @@ def _ticks_words(first: str, last: str, count: int) -> str:
 
 
 class _Coverage:
-    """Names the calendar or exclusion that covers a time. Leaving out comes before moving, as in TickSearch."""
+    """Finds the calendar or exclusion that covers a time. Excluding takes precedence over moving, as in TickSearch."""
 
     def __init__(self, schedule: CronSchedule) -> None:
         self._exclusions = {text: Exclusion(text) for text in schedule.exclude}

@@ -1,4 +1,4 @@
-"""Describes schedules in English. The words follow from the parsed expression, so they agree with its ticks."""
+"""Describes schedules in English. The text is generated from the parsed expression, so it agrees with the ticks."""
 
 from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
@@ -13,7 +13,7 @@ _MONTHS = (
     *("January", "February", "March", "April", "May", "June"),
     *("July", "August", "September", "October", "November", "December"),
 )
-# Up to so many times of day are named one by one.
+# Up to this many times of day are listed individually.
 _MAX_LISTED_TIMES = 4
 
 
@@ -71,7 +71,9 @@ def _frequency(cron: CronExpression) -> str:
 
 
 def _every(numbers: Sequence[int], size: int, unit: str) -> str:
-    """Returns "every 5 minutes", but only if the steps are even all the way round: */7 is not."""
+    """Returns a phrase such as "every 5 minutes", or "" unless the steps stay even when they wrap around (*/7 does
+    not).
+    """
     step = size // len(numbers)
     if len(numbers) == 1 or list(numbers) != list(range(0, size, step)):
         return ""
@@ -79,7 +81,7 @@ def _every(numbers: Sequence[int], size: int, unit: str) -> str:
 
 
 def _days(cron: CronExpression) -> str:
-    """Empty for every day of the year."""
+    """Describes the days that the expression matches; empty if it matches every day of the year."""
     dates = [f"the {_ranges(cron.days, _ordinal)}"] if cron.days else []
     dates += [f"the weekday nearest the {_ordinal(day)}" for day in sorted(cron.nearest_weekdays)]
     dates += ["the last day"] * cron.last_day + ["the last weekday"] * cron.last_weekday_of_month

@@ -1,11 +1,12 @@
-"""Tells a misspelled key from a key with another meaning."""
+"""Detects misspelled keys in job files and JSON requests, for "did you mean" hints."""
 
 import re
 from collections.abc import Iterable
 from itertools import takewhile
 from operator import eq
 
-# Shorter words turn into other words by one letter: send and end, notes and nodes.
+# The minimum lengths at which an added or a changed letter counts as a typo. In shorter words, one letter often makes a
+# different word: send and end, notes and nodes.
 _MIN_LENGTH_FOR_INSERTION = 5
 _MIN_LENGTH_FOR_SUBSTITUTION = 7
 
@@ -20,7 +21,7 @@ def _letters(key: str) -> str:
 
 
 def _is_misspelling(given: str, known: str) -> bool:
-    """Allows a plural, two swapped letters, and in longer words one letter more, less or wrong."""
+    """Whether the words differ only by a plural or two swapped letters, or in longer words by any one letter."""
     if given.removesuffix("s") == known.removesuffix("s"):
         return True
     same, shortest = sum(takewhile(bool, map(eq, given, known))), min(len(given), len(known))

@@ -1,18 +1,20 @@
-"""Finds the execution that kills its worker among all that the worker held.
+"""Isolates a poison execution, one that crashes its worker, from the others that the worker had leased.
 
-A dead worker says nothing, so each crash raises the suspicion of everything it held. The more suspect an execution is,
-the fewer suspects share a worker with it. Bystanders finish on the way; only the culprit crashes a worker alone.
+A crashed worker cannot report the cause, so each crash raises the *suspicion* of all its executions. The higher an
+execution's suspicion, the fewer other suspects share a worker with it. Innocent executions finish along the way, and
+only the culprit crashes a worker while it runs alone.
 
-| crashes in a row | the next run                                   | after a crash of 4,096 |
-|------------------|------------------------------------------------|------------------------|
-| 1                | like any other: most crashes have other causes |                        |
-| 2                | in a group of suspects, beside ordinary work   | 256                    |
-| 3                | in a smaller group                             | 16                     |
-| 4                | as the only suspect, beside ordinary work      | 1                      |
-| 5                | alone on its worker                            |                        |
-| 6                | none: it is a dead letter                      |                        |
+| consecutive crashes | the next attempt runs                         | group size, if 4,096 were leased |
+|---------------------|-----------------------------------------------|----------------------------------|
+| 1                   | like any other: most crashes are unrelated    |                                  |
+| 2                   | in a group of suspects, with ordinary work    | 256                              |
+| 3                   | in a smaller group                            | 16                               |
+| 4                   | as the only suspect, with ordinary work       | 1                                |
+| 5                   | alone on its worker                           |                                  |
+| 6                   | never: the execution becomes a dead letter    |                                  |
 
-Small groups skip a step. A suspicion is one byte: the step, and in the low four bits the exponent of the group's size.
+Small groups skip step 3. A suspicion is stored in one byte: the high four bits are the step, and the low four bits are
+the base-2 logarithm of the group's size.
 """
 
 NONE = 0x00
@@ -24,27 +26,30 @@ ALONE = 0x50
 
 _EXPONENT = 0x0F
 _LARGEST_EXPONENT = 8
-# Groups of up to four are not worth another crash to divide them.
+# A group of up to four is not subdivided, because that would cost another crash for little gain.
 _SMALL_EXPONENT = 2
 
 
 def is_suspect(suspicion: int) -> bool:
-    """Whether such an execution waits and is leased apart from ordinary ones."""
+    """Whether an execution with this suspicion is queued and leased separately from ordinary executions."""
     return suspicion > _ONCE
 
 
 def group_size(suspicion: int) -> int:
-    """The most suspects that a worker may hold while it holds this one."""
+    """Returns the maximum number of suspects that a worker may lease at once, if one has this suspicion."""
     return 1 << (suspicion & _EXPONENT)
 
 
-def after_crash(suspicion: int, held: int) -> int:
-    """The suspicion, below ALONE so far, after the crash of a worker that held `held` executions."""
+def after_crash(suspicion: int, leased: int) -> int:
+    """Returns the next suspicion after the crash of a worker with `leased` executions.
+
+    `suspicion` must be below ALONE.
+    """
     exponent = suspicion & _EXPONENT
     if suspicion == NONE:
         return _ONCE
     if suspicion == _ONCE:
-        return _GROUP | min(held.bit_length() * 2 // 3, _LARGEST_EXPONENT)
+        return _GROUP | min(leased.bit_length() * 2 // 3, _LARGEST_EXPONENT)
     if suspicion < _SMALLER_GROUP and exponent > _SMALL_EXPONENT:
         return _SMALLER_GROUP | exponent // 2
     return _ONLY_SUSPECT if suspicion < _ONLY_SUSPECT else ALONE

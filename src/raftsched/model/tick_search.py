@@ -1,13 +1,17 @@
-"""From wall-clock times to instants: the ticks of a whole schedule, one after the other.
+"""Finds the ticks of a cron schedule: the instants at which it fires, given its time zone, exclusions and calendars.
 
-Where clocks change, the rule follows Debian's cron, except that Debian runs a job once for each tick in a gap.
-A *fixed-time* expression (neither its minute nor its hour field begins
-with `*`) fires at the first instant after a gap, once, for all of its ticks that fell into it, and in a fold the first
-time only, unless the schedule asks for another treatment of either. Any other expression follows real elapsed time: all
-instants of a fold, none that does not exist.
+A *gap* is local time that is skipped when clocks go forward, and a *fold* is local time that repeats when they go back.
+Their treatment follows Debian's cron, except that Debian runs a job once for each tick in a gap:
 
-A tick that was moved out of a gap is left out when an exclusion or a calendar has the time it was meant for, or the
-time it would fire at.
+* In a *fixed-time* expression, neither the minute nor the hour field begins with `*`. All its ticks in a gap fire once,
+  at the first instant after the gap. In a fold, a tick fires only the first time. A schedule may choose other policies
+  for both cases.
+* Any other expression follows elapsed time. It fires in both passes of a fold, and not at all in a gap.
+
+A tick that was moved out of a gap is dropped if an exclusion or a calendar covers its original time or its new time.
+
+A *candidate* is a time that an expression matches, before exclusions and calendars apply. A time is *open* if no
+exclusion or calendar covers it.
 """
 
 import heapq
@@ -18,33 +22,36 @@ from raftsched.model.cron import DAY_S, CronExpression, parse_cron
 from raftsched.model.recurrence import CronSchedule, Exclusion, Fold, Gap
 from raftsched.model.zones import FIRST_YEAR, LAST_YEAR, TZDATA, Span, ZoneData, year_bounds_s, year_of
 
-# A tick moves to another day by at most so many; if none is open, it is left out.
+# A calendar moves a tick by at most this many days. If none of these days is open, the tick is dropped.
 MOVE_MAX_DAYS = 366
-# Times looked at in vain before a search stops, so that none takes long; it can be taken up again where it stopped.
+# A search pauses after this many candidates without a tick, so that no call takes long. The caller may resume it.
 SEARCH_MAX = 50_000
-# Every date falls on every day of the week within 40 years: a schedule that does not fire for so long never will.
+# Every date falls on every day of the week within 40 years. So a schedule that has no tick for this many years never
+# fires again.
 _MAX_YEARS_WITHOUT_TICK = 100
 # Zones differ from UTC, and clocks jump, by at most a day.
 _MARGIN_S = 2 * DAY_S
 
-# The instant, what the wall clock shows then, and the wall-clock time that was asked for; all in seconds.
+# The instant, the local time at that instant, and the local time that the expression matched, all in seconds. The last
+# two differ for a tick that was moved out of a gap.
 _Tick = tuple[int, int, int]
 
 
 class TickSearch:
-    """Iterates over the ticks later than `after_s`, in seconds, strictly ascending; there is none before FIRST_YEAR.
+    """Iterates over the ticks later than `after_s`, in seconds, strictly ascending. No tick lies before FIRST_YEAR.
 
-    When it ends, `is_over` says whether no tick comes any more; else it has looked in vain up to `searched_s` and a
-    search from there goes on.
+    When the iteration ends, `is_over` says whether the schedule has no more ticks. If it is False, the search has
+    paused after SEARCH_MAX candidates, and a new search can resume from `searched_s`.
     """
 
     def __init__(self, schedule: CronSchedule, after_s: int, zones: ZoneData = TZDATA) -> None:
         after_s = max(after_s, year_bounds_s(FIRST_YEAR)[0])
         self.is_over = False
         self.searched_s = after_s
-        # Times later than `after_s` that were looked at up to the last tick found, the ticks among them.
+        # The number of candidates later than `after_s` that were examined up to the last tick found, including the
+        # ticks.
         self.candidates_to_last_tick = 0
-        # Whether the ticks that are left have been found already.
+        # True once the scan has ended, and only ticks that a calendar has moved remain to be yielded.
         self.is_scan_done = False
         self._schedule = schedule
         self._zones = zones
@@ -61,13 +68,14 @@ class TickSearch:
         self._budget = SEARCH_MAX
         self._candidates = 0
         self._is_paused = False
-        # By time of day, the last search for an open day: the day it began after, the day it reached, and the instant
-        # there, None if that day is not open either. Neighbours are moved to the same day, so none looks twice.
+        # Caches the last search for an open day, by time of day: the day after which it began, the day that it reached,
+        # and the instant on that day (None if that day is not open either). Ticks of adjacent days move to the same
+        # day, so they share one search.
         self._open_day_cache: dict[int, tuple[int, int, int | None]] = {}
 
     @property
     def candidates(self) -> int:
-        """The cost so far: all times that were looked at, also where a search has to look back."""
+        """The cost so far: the number of candidates examined, including those before `after_s`."""
         return self._candidates + SEARCH_MAX - self._budget
 
     def __iter__(self) -> Iterator[int]:
@@ -83,13 +91,16 @@ class TickSearch:
                 self.candidates_to_last_tick += SEARCH_MAX - self._budget
                 self._candidates += SEARCH_MAX - self._budget
                 self._year, self._budget = year_of(tick_s), SEARCH_MAX
-                # A tick that was moved may be beyond the times that were looked at.
+                # A moved tick may lie beyond the candidates that were examined.
                 self.searched_s = max(self.searched_s, tick_s)
                 yield tick_s
         self.is_over = not self._is_paused
 
     def _with_moved_ticks(self, after_s: int, first_s: int | None) -> Iterator[int]:
-        """Moves ticks that fall on a day that is not open; also ticks that are not later than `after_s`."""
+        """Yields the ticks in order, after moving those that a moving calendar covers.
+
+        An earlier tick may move past `after_s`, so the scan starts earlier, and may also yield ticks up to `after_s`.
+        """
         if not self._moving:
             for instant_s, _, _ in self._unexcluded(after_s):
                 yield instant_s
@@ -98,7 +109,7 @@ class TickSearch:
         from_s = self.look_back_s(after_s)
         for instant_s, wall_s, wanted_s in self._unexcluded(from_s if first_s is None else max(from_s, first_s)):
             if instant_s <= after_s:
-                # Every search looks back as far, however few ticks it is to find.
+                # Candidates up to `after_s` do not count: every search scans them, however few ticks its caller wants.
                 self.candidates_to_last_tick = self._budget - SEARCH_MAX
             while moved and moved[0] <= instant_s:
                 yield heapq.heappop(moved)
@@ -106,14 +117,19 @@ class TickSearch:
                 yield instant_s
             elif (target_s := self.next_open(wall_s, wanted_s)) is not None:
                 heapq.heappush(moved, target_s)
-        # Beyond the first open day may be ticks that a search that gave up has not come to.
+        # A paused search may have missed ticks after the first open day, so it must not yield moved ticks beyond that
+        # day.
         until_s = moved[0] + DAY_S if moved and self._is_paused else math.inf
         self.is_scan_done = True
         while moved and moved[0] < until_s:
             yield heapq.heappop(moved)
 
     def next_open(self, wall_s: int, wanted_s: int) -> int | None:
-        """The instant of the same time of the next day on which neither a calendar nor an exclusion has it."""
+        """Returns the instant to which a tick moves: the same time of day on the next day when that time is open.
+
+        `wall_s` is the tick's local time, and `wanted_s` the local time that its expression matched. Returns None if no
+        day within MOVE_MAX_DAYS is open.
+        """
         day, time_s = wall_s // DAY_S, wanted_s % DAY_S
         first, last = day + 1, day + MOVE_MAX_DAYS
         since, reached, instant_s = self._open_day_cache.get(time_s, (0, 0, None))
@@ -138,7 +154,10 @@ class TickSearch:
         )
 
     def look_back_s(self, after_s: int) -> int:
-        """The earliest time whose ticks can have moved beyond `after_s`: no day between is always open."""
+        """Returns the earliest time from which a tick could have moved past `after_s`.
+
+        It steps back day by day, until it finds a day that is certain to be open.
+        """
         day = after_s // DAY_S
         for _ in range(MOVE_MAX_DAYS):
             from_ms, to_ms = ((day - 1) * DAY_S - _MARGIN_S) * 1000, (day * DAY_S + _MARGIN_S) * 1000
@@ -155,7 +174,7 @@ class TickSearch:
         return day * DAY_S - _MARGIN_S
 
     def _unexcluded(self, after_s: int) -> Iterator[_Tick]:
-        """The ticks that no exclusion and no excluding calendar covers."""
+        """Yields the ticks that no exclusion and no excluding calendar covers."""
         resume_s: int | None = after_s
         while resume_s is not None:
             after_s, resume_s = resume_s, None
@@ -167,7 +186,7 @@ class TickSearch:
                     return
                 window_end_ms = self._window_end_ms(tick[0])
                 if window_end_ms is not None:
-                    # The ticks inside the window need no look.
+                    # Every candidate inside the window is excluded, so the scan jumps to the window's end.
                     resume_s = max(tick[0], (window_end_ms - 1) // 1000)
                     break
                 if not any(exclusion.has(tick[1]) for exclusion in self._exclusions):
@@ -181,7 +200,7 @@ class TickSearch:
         return None
 
     def _merged(self, after_s: int) -> Iterator[_Tick]:
-        """The ticks of all expressions, once where they coincide."""
+        """Yields the candidates of all expressions in order, without duplicates."""
         streams = [self._ticks_of(cron, after_s) for cron in self._crons]
         if len(streams) == 1:
             yield from streams[0]
@@ -197,7 +216,8 @@ class TickSearch:
             if year - self._year > _MAX_YEARS_WITHOUT_TICK:
                 return
             start_s, end_s = year_bounds_s(year)
-            # Offsets are less than a day. Years without a matching day need no look at the zone.
+            # UTC offsets are less than a day. A year without a matching day is skipped without loading the zone's
+            # rules.
             if next(self._wall_times(cron, start_s - DAY_S, end_s + DAY_S), None) is None:
                 continue
             yield from (
@@ -216,8 +236,8 @@ class TickSearch:
     def _fixed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
         fold = self._schedule.fold
         spans = self._spans(year)
-        # The wall-clock time up to which everything has had its turn: ahead of the clock in a fold, behind it after a
-        # gap.
+        # The local time up to which all times have been handled. At the start of a span, it is ahead of the local clock
+        # in a fold, and behind it after a gap.
         reached_s = spans[0].start_s + spans[0].offset_before_s
         for number, span in enumerate(spans):
             wall_start_s, wall_end_s = span.start_s + span.offset_s, span.end_s + span.offset_s
@@ -237,7 +257,7 @@ class TickSearch:
             reached_s = max(reached_s, wall_end_s)
 
     def _next_wall_start_s(self, year: int, spans: tuple[Span, ...], number: int) -> int:
-        """The wall clock's reading when the next span begins."""
+        """Returns the local time at which the next span begins."""
         if number + 1 < len(spans):
             return spans[number + 1].start_s + spans[number + 1].offset_s
         if year == LAST_YEAR:
@@ -246,14 +266,17 @@ class TickSearch:
         return following.start_s + following.offset_s
 
     def _first_wanted(self, cron: CronExpression, from_s: int, until_s: int) -> int | None:
-        """The first time of a gap that fires at its end."""
+        """Returns the first matching local time in a gap that is not excluded, or None."""
         for wall_s in self._wall_times(cron, from_s, until_s):
             if not any(exclusion.has(wall_s) for exclusion in self._exclusions):
                 return wall_s
         return None
 
     def _instant(self, wall_s: int) -> tuple[int, int] | None:
-        """When a fixed time of one day fires, and what the wall clock shows then; None: not at all."""
+        """Returns the instant at which a fixed local time fires, and the local time at that instant.
+
+        Returns None if the time lies in a gap that the schedule skips.
+        """
         found = []
         after_gap = None
         for year in range(year_of(wall_s - DAY_S), year_of(wall_s + DAY_S) + 1):
@@ -276,7 +299,7 @@ class TickSearch:
         return cron.local_times(from_s, until_s, self._is_closed_day if self._closes_days else None)
 
     def _is_closed_day(self, day: int) -> bool:
-        """Whether nothing can fire on it."""
+        """Whether a calendar or an exclusion excludes the whole day."""
         return any(calendar.has_day(day) for calendar in self._excluding) or any(
             exclusion.has_day(day) for exclusion in self._whole_days
         )

@@ -1,6 +1,6 @@
-"""The states of an execution and the only ways from one to another.
+"""The states of an execution, and the allowed transitions between them.
 
-`EXECUTION_TRANSITIONS` is the whole state diagram. Any other step raises IllegalTransition.
+`EXECUTION_TRANSITIONS` is the whole state diagram. Any other transition raises IllegalTransition.
 """
 
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from raftsched.model.errors import IllegalTransition
 
 
 class ExecutionState(IntEnum):
-    """Numbers are those of raftsched.v1.ExecutionState; rows on disk hold them."""
+    """Numbered as raftsched.v1.ExecutionState. The numbers are stored on disk."""
 
     PENDING = 1
     LEASED = 2
@@ -23,29 +23,30 @@ class ExecutionState(IntEnum):
 
 
 class Event(IntEnum):
-    """An event in an execution's life. The numbers are stored nowhere."""
+    """An event in an execution's life. The numbers are not stored."""
 
-    # A worker takes the execution.
+    # A worker leases the execution.
     LEASE = auto()
-    # Its handler has begun.
+    # The handler has begun.
     START = auto()
-    # Its handler returned.
+    # The handler has returned.
     SUCCEED = auto()
-    # Its handler failed or ran out of time; the execution now either waits for RETRY_DUE or is buried.
+    # The handler has failed or timed out. RETRY_DUE or DEAD_LETTER follows.
     FAIL = auto()
-    # Its handler has put it off; that is no failure.
+    # The handler has snoozed the execution, which is not a failure.
     SNOOZE = auto()
-    # The backoff, or the time it was put off for, is over.
+    # The backoff or the snooze has elapsed.
     RETRY_DUE = auto()
     # Attempts are exhausted, the failure was permanent, or it is too late for another attempt.
     DEAD_LETTER = auto()
-    # The worker's session ended, or the lease never reached it.
+    # The worker's session ended, or the lease never reached the worker.
     LEASE_LOST = auto()
-    # The worker hands the execution back unrun.
+    # The worker releases the lease without running the handler.
     RELEASE = auto()
-    # A caller cancels its job; from LEASED only after its worker has dropped it unbegun.
+    # A caller cancels the execution or its job. From LEASED, this happens only after the worker has dropped the
+    # execution without starting it.
     CANCEL = auto()
-    # Its lease is taken away for good: it is replaced, or cancelled by force.
+    # The lease is revoked permanently: the next occurrence replaces the execution, or it is cancelled by force.
     REVOKE = auto()
 
 
@@ -74,8 +75,9 @@ TERMINAL: frozenset[ExecutionState] = frozenset(
     {ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED}
 )
 
-# A handler that ends before it was reported as started runs through RUNNING in the same step. A lease that was lost
-# once too often ends like a failed run, since nobody can tell that its handler had not begun.
+# Sequences of events that one command applies together. A handler that ends before it was reported as started passes
+# through RUNNING. An execution that has lost too many leases is treated as started and failed, because its handler may
+# have begun.
 BEGAN_AND_SUCCEEDED = (Event.START, Event.SUCCEED)
 BEGAN_AND_FAILED = (Event.START, Event.FAIL)
 BEGAN_AND_SNOOZED = (Event.START, Event.SNOOZE)
@@ -84,7 +86,7 @@ BEGAN_AND_FAILED_PERMANENTLY = (Event.START, Event.FAIL, Event.DEAD_LETTER)
 
 
 def next_state(state: ExecutionState, event: Event) -> ExecutionState:
-    """Raises IllegalTransition when `event` may not happen in `state`."""
+    """Returns the state after `event`. Raises IllegalTransition if the event is not allowed in `state`."""
     try:
         return EXECUTION_TRANSITIONS[state, event]
     except KeyError:
@@ -94,7 +96,7 @@ def next_state(state: ExecutionState, event: Event) -> ExecutionState:
 
 
 def state_after(state: ExecutionState, events: Iterable[Event]) -> ExecutionState:
-    """The state after several events in one step. Raises IllegalTransition at the first that is not possible."""
+    """Returns the state after a sequence of events. Raises IllegalTransition at the first that is not allowed."""
     for event in events:
         state = next_state(state, event)
     return state

@@ -1,6 +1,6 @@
-"""Time zones of the tz database that the `tzdata` package carries: their names, and when their clocks change.
+"""Loads time zones from the `tzdata` package, and finds the times at which their UTC offsets change.
 
-The operating system's own database is not asked, so that the version installed with this project decides.
+The operating system's tz database is never used, so the rules depend only on the installed package.
 """
 
 import re
@@ -26,7 +26,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """A time from `start_s` to before `end_s` (seconds since the epoch) in which a zone's UTC offset is one."""
+    """A period [start_s, end_s), in seconds since the epoch, in which a zone's UTC offset is constant."""
 
     start_s: int
     end_s: int
@@ -37,26 +37,26 @@ class Span:
 
 @cache
 def database_version() -> str:
-    """The release of the tz database in use, such as "2026a"."""
+    """Returns the release of the tz database in use, such as "2026a"."""
     return _read("zoneinfo", "tzdata.zi").partition(b"\n")[0].decode("ascii").removeprefix("# version ").strip()
 
 
 @cache
 def zone_names() -> frozenset[str]:
-    """Every name the database knows."""
+    """Returns the names of all zones in the database."""
     return frozenset(_read("zones").decode("ascii").split())
 
 
 @cache
 def zone(name: str) -> ZoneInfo:
-    """Raises InvalidField, field "time_zone", if the database has no zone of that name."""
+    """Loads a zone. Raises InvalidField, field "time_zone", if the database has no zone of that name."""
     if len(name) > TIME_ZONE_MAX_LENGTH or name not in zone_names():
         raise InvalidField(_unknown(name[:TIME_ZONE_MAX_LENGTH]), field="time_zone")
     return ZoneInfo.from_file(BytesIO(_read("zoneinfo", *name.split("/"))), key=name)
 
 
 def _read(*path: str) -> bytes:
-    # Imported late: most commands need no zone, and this module brings tempfile, shutil and the compressors along.
+    # The import is lazy: most commands need no zone, and it also loads tempfile, shutil and the compression modules.
     from importlib import resources
 
     return resources.files("tzdata").joinpath(*path).read_bytes()
@@ -78,7 +78,7 @@ def _advice(name: str) -> str:
         if fixed in zone_names() and not int(offset[3] or 0) and name.startswith(("utc", "gmt", "(", "+", "-")):
             return f"{general}, or {fixed} (the sign is reversed) for this offset without summer time"
         return general
-    # Abbreviations and cities that are spelled alike lie hours apart, so only a very close match is offered.
+    # Similarly spelled abbreviations and cities can lie hours apart, so only a very close match is suggested.
     cities = [other for other in known if other.endswith(f"/{name.rpartition('/')[2]}")]
     close = cities or get_close_matches(name, [other for other in known if "/" in other], n=1, cutoff=0.88)
     return f"did you mean {known[close[0]]}?" if close else general
@@ -86,10 +86,10 @@ def _advice(name: str) -> str:
 
 @lru_cache(maxsize=10_000)
 def spans_of_year(name: str, year: int) -> tuple[Span, ...]:
-    """The spans of constant offset that make up a calendar year of UTC, in order.
+    """Returns the spans of constant offset that make up a calendar year of UTC, in order.
 
-    Offsets are compared day by day and a change is then narrowed down to its second. Two changes that undo each other
-    within a day would be missed; no zone of the database has such a pair.
+    Offsets are compared day by day, and a change is then narrowed down to its second by bisection. Two changes that
+    undo each other within a day would be missed; no zone of the database has such a pair.
     """
     tz = zone(name)
     year_start_s, year_end_s = _year_start_s(year), _year_start_s(year + 1)
@@ -140,12 +140,12 @@ TZDATA: ZoneData = _Installed()
 
 
 def year_of(time_s: int) -> int:
-    """The calendar year of UTC in which a time lies."""
+    """Returns the calendar year of UTC in which a time lies."""
     return datetime.fromtimestamp(time_s, UTC).year
 
 
 def year_bounds_s(year: int) -> tuple[int, int]:
-    """First second of a calendar year of UTC, and of the next."""
+    """Returns the first second of a calendar year of UTC, and the first second of the next year."""
     return _year_start_s(year), _year_start_s(year + 1)
 
 
@@ -153,7 +153,7 @@ def _year_start_s(year: int) -> int:
     return int((datetime(year, 1, 1, tzinfo=UTC) - _EPOCH).total_seconds())
 
 
-# No tick that is told to people is later, whatever the schedule.
+# Previews and explanations show only ticks before this time, for any kind of schedule.
 TICKS_END_MS = _year_start_s(LAST_YEAR + 1) * 1000
 
 
@@ -164,7 +164,7 @@ def _offset_s(tz: ZoneInfo, time_s: int) -> int:
 
 
 def _first_change_s(tz: ZoneInfo, known_s: int, changed_s: int, offset_s: int) -> int:
-    """The first second in (known_s, changed_s] whose offset is not offset_s."""
+    """Returns the first second in (known_s, changed_s] whose offset is not offset_s."""
     while changed_s - known_s > 1:
         middle_s = (known_s + changed_s) // 2
         if _offset_s(tz, middle_s) == offset_s:

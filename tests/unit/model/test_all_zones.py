@@ -1,6 +1,7 @@
-"""Every zone and every change of its clocks from 1970 to 2037, against cronsim and a walk over the minutes.
+"""Compares ticks at every clock change of every zone from 1970 to 2037 with two oracles: cronsim and a minute-by-minute
+scan.
 
-A fixed sample runs with the other tests, all of it as a soak test.
+A fixed sample runs with the other tests. The full set is a soak test.
 """
 
 import random
@@ -20,9 +21,9 @@ from raftsched.model.zones import zone_names
 
 FIRST_DAY, DAYS = datetime(1970, 1, 2, 12, tzinfo=UTC), 68 * 365
 MINUTE = timedelta(minutes=1)
-# Of what surrounds a change: what is walked over before, what is compared.
+# LEAD is how long before a clock change the scan begins, and WINDOW is the period in which ticks are compared.
 LEAD, WINDOW = timedelta(days=3), timedelta(hours=36)
-# (minutes, hours): every day, so that the walk needs no calendar.
+# The (minute, hour) fields. All days match, so that the scan needs no date logic.
 TIMES = [
     ("30", "2"),
     ("0,30", "1-3"),
@@ -61,7 +62,7 @@ def sample(zones: int, each: int) -> Iterator[Change]:
 
 
 def numbers(text: str, high: int) -> set[int]:
-    """Of one field: a star with or without a step, or a list of numbers and ranges."""
+    """Returns the numbers that a field matches: a star with or without a step, or a list of numbers and ranges."""
     if text.startswith("*"):
         return set(range(0, high, int(text.partition("/")[2] or 1)))
     found: set[int] = set()
@@ -78,7 +79,7 @@ def offset_of(moment: datetime, zone: str) -> timedelta:
 
 
 def scan_minutes(change: Change) -> tuple[list[datetime], list[datetime]] | None:
-    """Each minute around a change, and what the wall clock shows; None where it does not change on whole minutes."""
+    """Returns each minute around a clock change with its local time; None if the change is not on whole minutes."""
     tz = load_zone(change.zone)
     count = int((LEAD + WINDOW) / MINUTE) + 1
     minutes = [change.before - LEAD + MINUTE * number for number in range(count)]
@@ -129,7 +130,7 @@ def compare_with_scan(change: Change, times: tuple[str, str], gap: Gap, fold: Fo
 
 
 def is_cronsim_reliable(change: Change) -> bool:
-    """It walks from hour to hour: it misses times where clocks change by less, or around midnight."""
+    """Whether cronsim is reliable here. It steps by hours, so it errs if clocks change by less, or around midnight."""
     before, after = offset_of(change.before, change.zone), offset_of(change.before + timedelta(days=1), change.zone)
     if abs(after - before) != timedelta(hours=1) or after % timedelta(hours=1):
         return False
@@ -148,7 +149,7 @@ def compare_with_cronsim(change: Change, times: tuple[str, str]) -> None:
     for moment in CronSim(expression, change.before.astimezone(load_zone(change.zone))):
         if moment > change.before + WINDOW:
             break
-        # It names each of several fixed ticks in one gap.
+        # cronsim yields one tick for each of several fixed times in one gap.
         if not expected or ms(moment) > expected[-1]:
             expected.append(ms(moment))
     until_ms = ms(change.before + WINDOW)

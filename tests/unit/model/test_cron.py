@@ -1,4 +1,4 @@
-"""What a cron expression may hold, and the exact answer to one that is wrong."""
+"""The syntax of cron expressions, and the exact error message for each invalid one."""
 
 from datetime import datetime, timedelta
 
@@ -62,16 +62,16 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
         ("   ", "empty; five fields (minute hour day month weekday) such as `0 2 * * *`, or six with seconds first"),
         ("* * * *", "4 fields; write five (minute hour day month weekday), or six with seconds first"),
         ("* * * * * * *", "7 fields; write five (minute hour day month weekday), or six with seconds first"),
-        ("60 * * * *", "minute `60`: 60 is not 0–59"),
-        ("99 0 0 * * *", "second `99`: 99 is not 0–59"),
-        ("* 24 * * *", "hour `24`: 24 is not 0–23"),
-        ("* * 0 * *", "day of month `0`: 0 is not 1–31"),
-        ("* * 32 * *", "day of month `32`: 32 is not 1–31"),
-        ("* * * 13 *", "month `13`: 13 is not 1–12 or jan–dec"),
-        ("* * * foo *", "month `foo`: foo is not 1–12 or jan–dec"),
-        ("* * * * 8", "day of week `8`: 8 is not 0–7 or sun–sat"),
-        ("* * * * jan", "day of week `jan`: jan is not 0–7 or sun–sat"),
-        ("mon * * * *", "minute `mon`: mon is not 0–59"),
+        ("60 * * * *", "minute `60`: 60 is not in the range 0–59"),
+        ("99 0 0 * * *", "second `99`: 99 is not in the range 0–59"),
+        ("* 24 * * *", "hour `24`: 24 is not in the range 0–23"),
+        ("* * 0 * *", "day of month `0`: 0 is not in the range 1–31"),
+        ("* * 32 * *", "day of month `32`: 32 is not in the range 1–31"),
+        ("* * * 13 *", "month `13`: 13 is not in the range 1–12 or jan–dec"),
+        ("* * * foo *", "month `foo`: foo is not in the range 1–12 or jan–dec"),
+        ("* * * * 8", "day of week `8`: 8 is not in the range 0–7 or sun–sat"),
+        ("* * * * jan", "day of week `jan`: jan is not in the range 0–7 or sun–sat"),
+        ("mon * * * *", "minute `mon`: mon is not in the range 0–59"),
         ("10-5 * * * *", "minute `10-5`: the range ends before it begins; write 10-…,…-5"),
         ("*/0 * * * *", "minute `*/0`: a step is 1–60; for more use @every, such as @every 90m"),
         ("*/90 * * * *", "minute `*/90`: a step is 1–60; for more use @every, such as @every 90m"),
@@ -82,19 +82,19 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
         ),
         ("1,,2 * * * *", "minute ``: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
         ("1.5 * * * *", "minute `1.5`: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
-        ("nan * * * *", "minute `nan`: nan is not 0–59"),
+        ("nan * * * *", "minute `nan`: nan is not in the range 0–59"),
         ("٣ * * * *", "minute `٣`: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
         ("? * * * *", "minute `?`: ? may only stand alone as day of month or day of week; write *"),
-        ("R * * * *", "minute `r`: a random time would differ at each look; use `jitter` to spread jobs"),
-        ("0 R(0-5) * * *", "hour `r(0-5)`: a random time would differ at each look; use `jitter` to spread jobs"),
-        ("R/15 * * * *", "minute `r/15`: a random time would differ at each look; use `jitter` to spread jobs"),
+        ("R * * * *", "minute `r`: a random time would differ at each evaluation; use `jitter` to spread jobs"),
+        ("0 R(0-5) * * *", "hour `r(0-5)`: a random time would differ at each evaluation; use `jitter` to spread jobs"),
+        ("R/15 * * * *", "minute `r/15`: a random time would differ at each evaluation; use `jitter` to spread jobs"),
         ("0 0 * 15W *", "month `15w`: W belongs to the day of month, such as 15W"),
-        ("0 0 32W * *", "day of month `32w`: 32 is not 1–31"),
+        ("0 0 32W * *", "day of month `32w`: 32 is not in the range 1–31"),
         ("0 0 1#2 * *", "day of month `1#2`: # belongs to the day of week, such as 1#2 for the second Monday"),
         ("0 0 * * 1#6", "day of week `1#6`: the number after # is 1–5"),
         ("0 0 * * 1#0", "day of week `1#0`: the number after # is 1–5"),
         ("0 0 * * L", "day of week `l`: say which day of the week is meant, such as 5L for the last Friday"),
-        ("0 0 * * 9L", "day of week `9l`: 9 is not 0–7 or sun–sat"),
+        ("0 0 * * 9L", "day of week `9l`: 9 is not in the range 0–7 or sun–sat"),
         ("H 2 * * *", "minute `h`: write H, H/n, H(a-b) or H(a-b)/n, and only in the schedule of a job"),
         ("@every 5m", "@every stands alone: it is an interval, without a time zone or any other expression beside it"),
         ("@reboot", "@reboot is not a time; a cluster has no boot; use another expression, or run it once"),
@@ -162,7 +162,7 @@ def test_whitespace_does_not_make_another_schedule() -> None:
 
 
 def test_day_fields_match_a_naive_check_for_27_years() -> None:
-    # 27 years from 2001 hold every pair of month length and first day of the week but one leap February.
+    # The 27 years from 2001 contain every pair of month length and first weekday, except for one leap February.
     cron = parse_cron("0 0 15W,LW,3 * 5L,1#2,7")
     days = [datetime(2001, 1, 1) + timedelta(days=day) for day in range(27 * 365)]
 

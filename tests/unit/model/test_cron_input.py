@@ -1,4 +1,4 @@
-"""What stands for H, and what @every asks for."""
+"""Resolving `H`, `@every` and the cron dialects of other schedulers."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def test_h_can_pick_every_number_of_a_field(field: int, allowed: range) -> None:
 
 
 def test_the_same_name_always_gets_the_same_number() -> None:
-    # A number that changed with a version of this code would move every job's time.
+    # If a release changed this number, it would move every job's time.
     assert resolve_expression("H H * * *", "nightly") == "29 18 * * *"
     assert resolve_expression(" h  H * *  H", "nightly") == "29 18 * * 5"
 
@@ -56,7 +56,7 @@ def test_a_resolved_expression_is_valid_cron() -> None:
     ("expression", "message"),
     [
         ("H(5-2) * * * *", "minute `H(5-2)`: the range ends before it begins"),
-        ("H(0-99) * * * *", "minute `H(0-99)`: 99 is not 0–59"),
+        ("H(0-99) * * * *", "minute `H(0-99)`: 99 is not in the range 0–59"),
         ("H/0 * * * *", "minute `H/0`: a step is 1–60 here"),
         ("0 H(0-3)/5 * * *", "hour `H(0-3)/5`: a step is 1–4 here"),
     ],

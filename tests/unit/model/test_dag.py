@@ -9,7 +9,7 @@ from raftsched.v1 import job_pb2
 
 
 def _final(rule: Rule, outcomes: tuple[str, ...]) -> bool:
-    """Whether the rule is met once all have ended."""
+    """Whether the rule is met once all upstreams have finished."""
     return {
         Rule.ALL_SUCCESS: all(outcome == "s" for outcome in outcomes),
         Rule.ALL_DONE: True,
@@ -27,7 +27,7 @@ def _evaluate(rule: Rule, total: int, outcomes: tuple[str, ...]) -> Verdict:
 @pytest.mark.parametrize("rule", Rule)
 @pytest.mark.parametrize("total", [1, 2, 3])
 def test_a_verdict_agrees_with_every_outcome_of_the_remaining_upstreams(rule: Rule, total: int) -> None:
-    """MET and NEVER are final; NOT_YET is said only while both ends are possible, or the rest has to end first."""
+    """MET and NEVER must hold for every outcome of the remaining upstreams. NOT_YET requires that MET is possible."""
     for known in range(total + 1):
         for outcomes in itertools.product("sfk", repeat=known):
             ends = {_final(rule, (*outcomes, *rest)) for rest in itertools.product("sfk", repeat=total - known)}
@@ -38,7 +38,7 @@ def test_a_verdict_agrees_with_every_outcome_of_the_remaining_upstreams(rule: Ru
                 assert ends == {True}
             else:
                 assert known < total
-                # That nothing can be met is told at once.
+                # If the rule can no longer be met, the verdict must be NEVER at once.
                 assert True in ends
 
 
@@ -73,7 +73,7 @@ def test_an_order_puts_each_node_after_its_upstreams() -> None:
     [
         ([[0]], "a -> a", "nodes[0].depends_on"),
         ([[1], [2], [0], [0]], "a -> b -> c -> a", "nodes[0].depends_on"),
-        # d waits for the cycle without being in it.
+        # d depends on the cycle without being in it.
         ([[], [2], [1], [1]], "b -> c -> b", "nodes[1].depends_on"),
     ],
 )

@@ -1,4 +1,4 @@
-"""How much a node keeps free for what is registered already."""
+"""The thresholds of free disk space: the reserve, the warning and the ballast."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def test_a_shortage_ends_with_hysteresis() -> None:
 
 
 @pytest.mark.parametrize("free", [0, MIB, 20 * MIB, 60 * MIB])
-@pytest.mark.parametrize("room", [125 * MIB, 200 * MIB, 100 * GIB])
+@pytest.mark.parametrize("usable", [125 * MIB, 200 * MIB, 100 * GIB])
 def test_enough_deleted_rows_end_the_shortage_and_bring_the_ballast_back(free: int, usable: int) -> None:
     reserve = 100 * MIB
     free += disk_capacity.bytes_to_release(free, usable - free, reserve)

@@ -1,4 +1,4 @@
-"""Errors share a group when only their numbers, ids and addresses differ."""
+"""Errors are in the same group when only their numbers, ids and addresses differ."""
 
 import pytest
 

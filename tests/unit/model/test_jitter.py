@@ -30,7 +30,7 @@ def test_consecutive_job_ids_are_spread_evenly() -> None:
 
 
 def test_the_hash_is_splitmix64() -> None:
-    # The first outputs of the published generator for seed 0: state advances by its constant each time.
+    # These are the first outputs of the published generator for seed 0. Its state advances by a constant each time.
     gamma = 0x9E3779B97F4A7C15
     assert mix64(0) == 0xE220A8397B1DCDAF
     assert mix64(gamma) == 0x6E789E6AA1B965F4

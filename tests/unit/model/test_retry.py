@@ -1,4 +1,4 @@
-"""Backoff grows as asked, is capped, and is the same everywhere."""
+"""Backoff grows as configured, is capped, and is deterministic."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""Ticks where clocks change, against a table of right answers and against another implementation."""
+"""Ticks around clock changes, compared with a table of expected ticks and with cronsim."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise, takewhile
@@ -236,8 +236,8 @@ ZONES = [
     "America/New_York",
     "Asia/Kathmandu",
 ]
-# Here days begin with a gap or end with a fold, or clocks change by half an hour: cronsim, which walks from hour to
-# hour, then finds times that do not exist or misses some.
+# In these zones, days begin with a gap or end with a fold, or clocks change by half an hour. cronsim steps by hours, so
+# it finds times that do not exist there, or misses some.
 ODD_ZONES = ["America/Santiago", "Africa/Cairo", "Asia/Beirut", "America/Havana", "Australia/Lord_Howe"]
 STEP = st.sampled_from(["*", "*/5", "*/17", "*/30"])
 MINUTES = st.one_of(STEP, st.sampled_from(["0", "1", "30", "59", "0,30", "15-45/15", "5/10"]))
@@ -277,7 +277,7 @@ def test_ticks_are_those_cronsim_finds(where: tuple[str, datetime], expression: 
     expected: list[int] = []
     for moment in CronSim(expression, after):
         tick_ms = int(moment.timestamp() * 1000)
-        # cronsim names each of several fixed ticks in one gap.
+        # cronsim yields one tick for each of several fixed times in one gap.
         if not expected or tick_ms > expected[-1]:
             expected.append(tick_ms)
         if len(expected) == 12:
@@ -294,7 +294,7 @@ def test_ticks_match_the_local_times_of_the_expression(where: tuple[str, datetim
     tz, window = load_zone(zone), timedelta(hours=36)
     minutes = [after.astimezone(UTC) + timedelta(minutes=minute) for minute in range(36 * 60 + 1)]
     walls = [minute.astimezone(tz).replace(tzinfo=None) for minute in minutes]
-    # Without a zone cronsim knows no gaps and folds.
+    # Without a zone, cronsim ignores gaps and folds.
     wanted = list(takewhile(lambda wall: wall <= walls[0] + 2 * window, CronSim(expression, walls[0])))
     expected = []
     if expression.split()[0].startswith("*") or expression.split()[1].startswith("*"):

@@ -1,4 +1,4 @@
-"""Marks account for every difference between an expression and the ticks of its schedule."""
+"""Annotations account for every difference between an expression and the ticks of its schedule."""
 
 from dataclasses import replace
 from itertools import product

@@ -1,4 +1,4 @@
-"""Ticks against croniter, the second oracle beside cronsim (test_schedule.py), and the cases in which it differs."""
+"""Compares ticks with croniter, the second oracle after cronsim (test_schedule.py), and lists where it differs."""
 
 import random
 from datetime import UTC, datetime, timedelta
@@ -18,11 +18,12 @@ BEFORE_GAP = datetime(2026, 3, 29, 1, tzinfo=zone("Europe/Berlin"))
 BEFORE_FOLD = datetime(2026, 10, 25, 1, tzinfo=zone("Europe/Berlin"))
 REFUSED = "refused"
 
-# Expression, start, our next two ticks, croniter's. Ours are right by the rule above each row, and cronsim agrees.
+# Each row has an expression, a start, raftsched's next two ticks and croniter's. The rule above each row shows that
+# raftsched is right, and cronsim agrees.
 CRONITER_IS_WRONG = [
-    # Debian's cron(8): a fixed time that comes twice runs once.
+    # Debian's cron(8): a fixed time that occurs twice runs once.
     ("30 2 * * *", BEFORE_FOLD, "10-25 02:30, 10-26 02:30", "10-25 02:30, 10-25 02:30"),
-    # Debian's cron(8): only a fixed time is made up for after a gap.
+    # Debian's cron(8): only a fixed time is run after the gap that skipped it.
     ("0 */2 * * *", BEFORE_GAP, "03-29 04:00, 03-29 06:00", "03-29 03:00, 03-29 04:00"),
     # crontab(5): a range includes its ends and nothing beyond them.
     ("0 9-9 * * *", NEW_YEAR, "01-01 09:00, 01-02 09:00", "01-01 01:00, 01-01 02:00"),
@@ -41,7 +42,7 @@ DIALECTS_DIFFER = [
 
 
 def raftsched_ticks(expression: str, after: datetime, count: int) -> list[int] | None:
-    """Ticks in milliseconds; None when the expression is refused."""
+    """Returns raftsched's ticks in milliseconds, or None if it refuses the expression."""
     try:
         return ticks_after(CronSchedule((expression,), str(after.tzinfo)), int(after.timestamp() * 1000), count=count)
     except InvalidField:
@@ -49,7 +50,7 @@ def raftsched_ticks(expression: str, after: datetime, count: int) -> list[int] |
 
 
 def croniter_ticks(expression: str, after: datetime, count: int) -> list[int] | None:
-    """The same from croniter, with seconds first and Vixie cron's rule for a day field that begins with `*`."""
+    """Returns croniter's ticks, with seconds first and Vixie cron's rule for a day field that begins with `*`."""
     try:
         ticks = croniter(expression, after, second_at_beginning=True, implement_cron_bug=True)
         return [int(ticks.get_next(float) * 1000) for _ in range(count)]

@@ -1,4 +1,4 @@
-"""Schedules in words."""
+"""The English descriptions of schedules."""
 
 import pytest
 

@@ -62,15 +62,15 @@ def test_a_fixed_time_that_the_clocks_skip_is_moved_or_left_out(gap: Gap, expect
 def test_a_fixed_time_that_comes_twice_fires_as_the_schedule_says(fold: Fold, expected: list[str]) -> None:
     schedule = CronSchedule(NIGHTLY, BERLIN, fold=fold)
     assert ticks(schedule, "2026-10-24T12:00", len(expected)) == expected
-    # Also when they are asked for one by one.
+    # The result is the same when the ticks are requested one by one.
     after_ms = ms("2026-10-24T12:00", BERLIN)
     for tick in expected:
         (after_ms,) = ticks_after(schedule, after_ms, count=1)
         assert after_ms == ms(tick)
 
 
-# (expression, zone, after, with gap=skip, with fold=last, with fold=both): the day of each change in the table of right
-# answers.
+# (expression, zone, after, with gap=skip, with fold=last, with fold=both), for the day of each clock change in
+# EXPECTED_TICKS of test_schedule.py.
 VARIANTS: list[tuple[str, str, str, list[str] | None, list[str] | None, list[str] | None]] = [
     (
         "30 1 * * *",
@@ -101,7 +101,7 @@ VARIANTS: list[tuple[str, str, str, list[str] | None, list[str] | None, list[str
         ["-25T01:30+02:00", "-25T02:30+01:00", "-25T03:30+01:00"],
         ["-25T01:30+02:00", "-25T02:30+02:00", "-25T02:30+01:00", "-25T03:30+01:00"],
     ),
-    # What follows real time does so under all of them.
+    # Elapsed-time expressions behave the same under all policies.
     (
         "0 * * * *",
         "America/New_York",
@@ -124,7 +124,7 @@ def test_ticks_match_the_expected_table_under_other_policies(
         (replace(default, fold=Fold.BOTH), both),
     ):
         if expected is None:
-            # This policy has no say here.
+            # This policy does not affect this case.
             assert ticks(schedule, after, 4) == ticks(default, after, 4)
         else:
             assert [tick[7:] for tick in ticks(schedule, after, len(expected))] == expected
@@ -176,9 +176,9 @@ def test_an_exclusion_of_five_fields_leaves_out_the_minute_and_one_of_six_the_se
 
 
 def test_an_excluded_time_does_not_fire_at_the_end_of_a_gap() -> None:
-    # The time it was meant for is excluded: nothing of the schedule is left.
+    # The tick's original time is excluded, so the schedule has no ticks left.
     assert ticks_after(CronSchedule(NIGHTLY, BERLIN, exclude=NIGHTLY), ms("2026-01-01"), count=1) == []
-    # So is the time it would fire at.
+    # Excluding the time to which the tick is shifted has the same effect.
     schedule = CronSchedule(NIGHTLY, BERLIN, exclude=("0 3 * * *",))
     assert ticks(schedule, "2026-03-28T12:00", 1) == ["2026-03-30T02:30+02:00"]
 
@@ -286,7 +286,7 @@ def test_a_long_window_is_skipped_in_one_step() -> None:
 
 def test_a_tick_moves_to_the_same_time_of_the_next_open_day_once() -> None:
     schedule = CronSchedule(("0 9 * * *",), BERLIN, calendars=(CalendarUse(HOLIDAYS, moves=True),))
-    # Those of the 25th and 26th fall together with that of the 27th.
+    # The ticks of the 25th and 26th coincide with the tick of the 27th.
     assert ticks(schedule, "2026-12-24T12:00", 2) == ["2026-12-27T09:00+01:00", "2026-12-28T09:00+01:00"]
     weekly = CronSchedule(("0 9 * * 5",), BERLIN, calendars=(CalendarUse(HOLIDAYS, moves=True),))
     assert ticks(weekly, "2026-12-24T12:00", 2) == ["2026-12-27T09:00+01:00", "2027-01-01T09:00+01:00"]
@@ -300,9 +300,9 @@ def test_a_day_is_open_if_no_exclusion_or_calendar_covers_it() -> None:
         exclude=("* * * * 6,0",),
         calendars=(CalendarUse(HOLIDAYS, moves=True), CalendarUse(monday)),
     )
-    # Not on the weekend, nor on the Monday that is left out.
+    # The tick moves neither to the weekend, nor to the excluded Monday.
     assert ticks(schedule, "2026-12-24T12:00", 2) == ["2026-12-29T09:00+01:00", "2027-01-01T09:00+01:00"]
-    # Also for who looks from after the day it is moved from.
+    # A search that starts after the tick's original day finds it too.
     assert ticks(schedule, "2026-12-29T08:59", 1) == ["2026-12-29T09:00+01:00"]
 
 
@@ -323,7 +323,7 @@ def test_a_moved_tick_that_reaches_the_end_is_left_out() -> None:
 
 
 class CountingZones:
-    """The installed rules; counts how often they are asked for."""
+    """The installed zone rules, with a count of lookups."""
 
     version = TZDATA.version
     lookups = 0
@@ -334,7 +334,7 @@ class CountingZones:
 
 
 def test_moved_ticks_share_the_search_for_an_open_day() -> None:
-    # Days of the schedule's zone, and instants, from the day after the start on.
+    # Both calendars cover 100 days from the day after the start: one as days, the other as a window.
     today = ms("2026-01-01") // DAY_MS
     by_day = Calendar(frozenset(range(today + 1, today + 101)))
     by_window = Calendar(windows_ms=(((today + 1) * DAY_MS, (today + 101) * DAY_MS),))
@@ -343,16 +343,16 @@ def test_moved_ticks_share_the_search_for_an_open_day() -> None:
         schedule = CronSchedule(("0 * * * *",), calendars=(CalendarUse(calendar, moves=True),))
         found = initial_ticks(schedule, ms("2026-01-01T22:00"), zones).ticks_ms
         assert found[:3] == [ms("2026-01-01T23:00"), ms("2026-04-12T00:00"), ms("2026-04-12T01:00")]
-        # Once for each day and time of day, not for each pair of days.
+        # The zone is looked up once for each day and time of day, not for each pair of days.
         assert zones.lookups < 3 * 100 * 24
 
 
 def test_a_tick_is_left_out_when_no_day_of_the_next_366_is_open() -> None:
-    # Until 16 January 2027.
+    # The calendar covers every day until 16 January 2027.
     first = ms("2026-01-02") // DAY_MS
     closed = Calendar(frozenset(range(first, first + 380)))
     schedule = CronSchedule(("0 9 2,21 1 *",), calendars=(CalendarUse(closed, moves=True),))
-    # That of 2 January 2026 is; those of 21 January and of 2 January 2027 fall together.
+    # The tick of 2 January 2026 is dropped. The ticks of 21 January 2026 and 2 January 2027 move to the same day.
     assert ticks(schedule, "2026-01-01T00:00", 2) == ["2027-01-17T09:00+00:00", "2027-01-21T09:00+00:00"]
     early = replace(schedule, expressions=("0 9 2 1 *",), end_ms=ms("2027-01-02"))
     assert ticks(early, "2026-01-01T00:00", 1) == []
@@ -366,12 +366,12 @@ def test_a_schedule_resumes_after_a_window_of_half_a_year() -> None:
     assert (first_day.ticks_ms[0], first_day.is_final) == (ms("2027-04-01"), False)
     following = more_ticks(schedule, first_day.ticks_ms[-1], now_ms).ticks_ms
     assert (first_day.ticks_ms[-1], following[0]) == (ms("2027-04-01T23:45"), ms("2027-04-02"))
-    # As a backfill asks for them.
+    # A backfill requests the ticks in this way.
     filled = ticks_after(schedule, now_ms, count=1_000, until_ms=ms("2027-04-02"))
     assert filled == [*first_day.ticks_ms, ms("2027-04-02")]
 
 
-# --- against a walk over the minutes ---
+# --- against a minute-by-minute scan ---
 
 ZONES = sorted(zone_names())
 MINUTES = st.sampled_from(["*", "*/17", "*/30", "0", "30", "0,30", "5/10", "59"])
@@ -384,7 +384,7 @@ WINDOW = timedelta(hours=36)
 
 @cache
 def changes(zone: str) -> list[datetime]:
-    """Noons of 2005–2016 before the offset changes; one anyhow."""
+    """Returns the noons of 2005–2016 that precede a change of offset, and at least one noon in any case."""
     tz = load_zone(zone)
     days = [datetime(2005, 1, 1, 12, tzinfo=UTC) + timedelta(days=day) for day in range(12 * 365)]
     offsets = [day.astimezone(tz).utcoffset() for day in days]
@@ -416,7 +416,7 @@ def matches(expression: str, wall: datetime) -> bool:
 
 
 def scanned_ticks(schedule: CronSchedule, after: datetime) -> Iterator[datetime]:
-    """The ticks within WINDOW, by looking at each minute and what the wall clock shows then."""
+    """Returns the ticks within WINDOW, by checking the local time of each minute."""
     tz = load_zone(schedule.time_zone)
     start = after.replace(second=0) - timedelta(days=2)
     minutes = [

@@ -100,7 +100,7 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
         "cron.expression",
         "empty; five fields (minute hour day month weekday) such as `0 2 * * *`, or six with seconds first",
     ),
-    ({"cron": cron("61 * * * *")}, "cron.expression", "minute `61`: 61 is not 0–59"),
+    ({"cron": cron("61 * * * *")}, "cron.expression", "minute `61`: 61 is not in the range 0–59"),
     (
         {"cron": cron("@reboot")},
         "cron.expression",
@@ -109,7 +109,7 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     (
         {"cron": cron("R 2 * * *")},
         "cron.expression",
-        "minute `r`: a random time would differ at each look; use `jitter` to spread jobs",
+        "minute `r`: a random time would differ at each evaluation; use `jitter` to spread jobs",
     ),
     (
         {"cron": cron(time_zone="Europe/Berlim")},

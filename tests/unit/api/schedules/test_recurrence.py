@@ -121,7 +121,7 @@ REFUSED: list[tuple[dict[str, Any], str, str]] = [
     ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "@every takes no other"),
     ({"expression": "@every 5m", "end": at(9)}, "end", "@every takes no other"),
     ({"more_expressions": ["@every 5m"]}, "more_expressions[0]", "@every stands alone"),
-    ({"more_expressions": ["0 3 * * *", "61 * * * *"]}, "more_expressions[1]", "61 is not 0–59"),
+    ({"more_expressions": ["0 3 * * *", "61 * * * *"]}, "more_expressions[1]", "61 is not in the range 0–59"),
     ({"more_expressions": ["0 3 * * *"] * 32}, "more_expressions", "32 are too many; at most 31 are allowed"),
     ({"exclude": ["0 0 31 2 *"]}, "exclude[0]", "never fires"),
     ({"exclude": ["* * * * 0"] * 33}, "exclude", "33 are too many"),

@@ -43,7 +43,7 @@ START = _steps((Event.START,))
 SUCCEED = _steps(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
 FAIL = _steps(BEGAN_AND_FAILED, (Event.FAIL,))
 SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
-# BURY makes a dead letter: after the last attempt, or while the execution waits in the ready queue.
+# The event DEAD_LETTER comes after the last attempt, or while the execution waits in the ready queue.
 DEAD_LETTER = _steps(BEGAN_AND_FAILED_PERMANENTLY, FAILED_PERMANENTLY, (Event.DEAD_LETTER,))
 RETRY = _steps((Event.RETRY_DUE,))
 LOSE = _steps((Event.LEASE_LOST,))
