@@ -1,6 +1,6 @@
 """A small shop that uses raftsched: a Django project, and the same for SQLAlchemy in `alchemy.py`.
 
-Django can be set up only once in a process, so tests run the project in processes of its own.
+Django can be set up only once in a process, so tests run the project in subprocesses.
 """
 
 import sys

@@ -12,7 +12,7 @@ from sqlalchemy.orm import Session
 from raftsched.client import JobSpec, SyncClient
 from raftsched.outbox.sqlalchemy import Outbox
 
-# A transaction stays open so long after its job is written, so that kills and relays meet open transactions.
+# A transaction stays open for this long after its job is written, so that kills and relays encounter open transactions.
 OPEN_S = 0.003
 
 metadata = sql.MetaData()

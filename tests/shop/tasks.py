@@ -1,4 +1,4 @@
-"""The shop's tasks, of raftsched's own kind and of `django.tasks`."""
+"""The shop's tasks: raftsched tasks, and tasks of `django.tasks`."""
 
 import django
 from django.db import connection

@@ -5,7 +5,7 @@ import time
 import django
 from django.db import transaction
 
-# A transaction stays open so long after its job is written, so that kills and relays meet open transactions.
+# A transaction stays open for this long after its job is written, so that kills and relays encounter open transactions.
 OPEN_S = 0.003
 
 if __name__ == "__main__":

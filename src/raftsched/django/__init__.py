@@ -1,7 +1,8 @@
 """The Django app: add "raftsched.django" to INSTALLED_APPS, and decorate tasks with its `app`. See docs/django.md.
 
-`sending.py` decides when a job leaves its transaction, and `connections.py` when a database connection is closed or a
-job waits for the database. `backend.py` and the files that begin with `task_` serve `django.tasks`.
+`sending.py` defers jobs until their transaction commits. `connections.py` manages database connections around each
+attempt, and snoozes executions during a database outage. `backend.py` and the `task_*.py` files implement
+`django.tasks`.
 """
 
 from raftsched.django.application import app

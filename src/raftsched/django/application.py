@@ -1,4 +1,4 @@
-"""The one Worker of a Django project. `apps.py` sets it up."""
+"""The single Worker of a Django project. `apps.py` configures it."""
 
 from raftsched.client.worker.app import Worker
 

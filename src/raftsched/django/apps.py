@@ -1,4 +1,4 @@
-"""Sets the project's Worker up when Django starts, and imports the modules that hold tasks."""
+"""Configures the project's Worker when Django starts, and imports the modules that define tasks."""
 
 import django
 from django.apps import AppConfig
@@ -16,7 +16,7 @@ class RaftschedConfig(AppConfig):
     verbose_name = "raftsched"
 
     def ready(self) -> None:
-        # This module needs the outbox's model.
+        # The import is late because `sending` imports the outbox's model, which needs the app registry.
         from raftsched.django.sending import TransactionSender
 
         chosen = settings()

@@ -26,9 +26,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 _RESULT_ID = re.compile(r"[0-9a-f]{32}")
-# The names that the cluster accepts; see job.proto.
+# The queue names that the cluster accepts; see job.proto.
 _QUEUE = re.compile(rf"[a-z0-9._-]{{1,{QUEUE_MAX_LENGTH}}}")
-_QUEUE_ADVICE = f"is no name of a queue; use 1–{QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and -"
+_QUEUE_ADVICE = f"is not a valid queue name; use 1–{QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and -"
 
 
 class RaftschedBackend(BaseTaskBackend):
@@ -41,7 +41,7 @@ class RaftschedBackend(BaseTaskBackend):
     supports_priority = True
 
     def validate_task(self, task: Task[..., Any]) -> None:
-        """Django calls this for each task that it makes, so the task becomes a handler here."""
+        """Validates the task and registers it as a handler. Django calls this for each task that it creates."""
         super().validate_task(task)
         if not _QUEUE.fullmatch(task.queue_name):
             raise InvalidTask(f"{task.queue_name!r} {_QUEUE_ADVICE}")
@@ -52,7 +52,7 @@ class RaftschedBackend(BaseTaskBackend):
         app._add_queue(task.queue_name)
 
     def enqueue(self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
-        """Inside `atomic()` the job is sent at the commit. The signal `task_enqueued` is sent at once."""
+        """Sends the task's job; inside `atomic()`, at the commit. The signal `task_enqueued` is sent at once."""
         result, outgoing = self._prepare(task, args, kwargs)
         app.sender.send(outgoing)
         signals.task_enqueued.send(type(self), task_result=result)
@@ -65,13 +65,17 @@ class RaftschedBackend(BaseTaskBackend):
         return result
 
     def get_result(self, result_id: str) -> TaskResult[..., Any]:
-        """A job that waits for a commit or a relay is READY. Raises TaskResultDoesNotExist and RaftschedError."""
-        # This module needs the outbox's model, and the backend is made as soon as any module defines a task.
+        """Returns a task's current result.
+
+        A job that still waits for a commit or in the outbox is READY. Raises TaskResultDoesNotExist and RaftschedError.
+        """
+        # The import is late because `sending` imports the outbox's model. Django creates the backend as soon as any
+        # module defines a task, which may be before models can be loaded.
         from raftsched.django.sending import deferred_job
 
         if not _RESULT_ID.fullmatch(str(result_id)):
             raise TaskResultDoesNotExist(result_id)
-        # A relay registers a job before it deletes the row, so a look in this order misses no job.
+        # A relay registers a job before it deletes the outbox row, so checking the outbox first cannot miss a job.
         deferred = deferred_job(job_name(result_id))
         if deferred is not None:
             return _result_of(unregistered_job(deferred))
@@ -91,7 +95,7 @@ class RaftschedBackend(BaseTaskBackend):
         for queue in sorted(queue for queue in self.queues if not _QUEUE.fullmatch(queue)):
             problems.append(checks.Error(f"{where}['QUEUES']: {queue!r} {_QUEUE_ADVICE}", id="raftsched.E002"))
         for option in sorted(set(self.options).difference(JOB_SETTINGS)):
-            text = f"{where}['OPTIONS']: {option!r} is no option; the options are {', '.join(JOB_SETTINGS)}"
+            text = f"{where}['OPTIONS']: {option!r} is not an option; the options are {', '.join(JOB_SETTINGS)}"
             problems.append(checks.Error(text, id="raftsched.E003"))
         if not isinstance(self.options.get("retry"), RetryPolicy | None):
             problems.append(checks.Error(f"{where}['OPTIONS']['retry'] must be a RetryPolicy", id="raftsched.E004"))
@@ -101,7 +105,7 @@ class RaftschedBackend(BaseTaskBackend):
         self.validate_task(task)
         result = ready_result(task, uuid.uuid4().hex, args, kwargs, self.alias, timezone.now())
         spec = job_spec(result)
-        # A wrong setting fails here, and not after the commit.
+        # Building the message validates it, so that an invalid setting fails here and not after the commit.
         job_message(spec, app.namespace)
         return result, Outgoing([spec], job_name(result.id), app)
 

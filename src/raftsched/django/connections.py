@@ -1,4 +1,4 @@
-"""Looks after database connections around each attempt, and puts an execution off while its database is away."""
+"""Manages Django's database connections around each attempt, and snoozes executions during a database outage."""
 
 import asyncio
 import contextlib
@@ -19,30 +19,30 @@ from raftsched.client.outcomes import Snooze
 logger = logging.getLogger(__name__)
 
 OUTAGE_SNOOZE_S = 2.0
-# At most so many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
+# At most this many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
 MAX_PERSISTENT_THREADS = 10
 _WARNING_INTERVAL_S = 10.0
 
 _persistent_threads: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
 _persistent_threads_lock = threading.Lock()
-# The latest executions that lost their connection to a database that answers.
+# The latest executions that were snoozed for a lost connection although their database was reachable.
 _snoozed_once: deque[int] = deque(maxlen=1_000)
 _next_warning_s: dict[str, float] = {}
 
 
 class ConnectionMiddleware:
-    """The middleware that treats an attempt as Django treats a request."""
+    """Worker middleware that checks and closes connections around an attempt, as Django does around a request."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        # Connections that are in a transaction before the attempt belong to a test.
+        # Connections that are already in a transaction before the attempt belong to a test, and are left untouched.
         self._test_connections: list[BaseDatabaseWrapper] = []
 
     def __enter__(self) -> None:
         self._test_connections = [connection for connection in _opened() if connection.in_atomic_block]
         for connection in self._attempt_connections():
             connection.close_if_unusable_or_obsolete()
-            # The first query then replaces a connection that has died since the last attempt.
+            # With the health check, the first query replaces a connection that has died since the last attempt.
             connection.health_check_enabled = True
             connection.errors_occurred = False
             connection.queries_log.clear()
@@ -53,9 +53,9 @@ class ConnectionMiddleware:
         self._finish(error, may_keep=True)
 
     async def __aenter__(self) -> None:
-        """The ORM runs in a thread of this attempt alone, so that a slow query holds no other coroutine up."""
+        """Gives the attempt a dedicated thread for the ORM, so that a slow query does not block other coroutines."""
         async with contextlib.AsyncExitStack() as stack:
-            # An asynchronous test has its transaction in the thread that waits for the loop.
+            # An asynchronous test must keep asgiref's thread, because that thread has the test's transaction.
             if asyncio.get_running_loop() not in AsyncToSync.loop_thread_executors:
                 await stack.enter_async_context(ThreadSensitiveContext())
             await sync_to_async(self.__enter__)()
@@ -79,9 +79,10 @@ class ConnectionMiddleware:
 
 
 def snooze_for_outage(context: Context, error: BaseException | None) -> None:
-    """Raises Snooze, which uses no attempt, if the handler's error came from the loss of a database.
+    """Raises Snooze, which uses no attempt, if the handler's error was caused by a lost database connection.
 
-    A database that answers again excuses an execution once: the handler itself may be what breaks the connection.
+    If the database is reachable again at once, each execution is snoozed only once, because the handler itself may be
+    what breaks the connection.
     """
     if not isinstance(error, OperationalError | InterfaceError):
         return
@@ -90,7 +91,7 @@ def snooze_for_outage(context: Context, error: BaseException | None) -> None:
             if context.execution_id in _snoozed_once:
                 continue
             _snoozed_once.append(context.execution_id)
-        reason = f"the database {connection.alias!r} is away: {error}"
+        reason = f"the database {connection.alias!r} is unavailable: {error}"
         _warn_rate_limited(connection.alias, reason)
         raise Snooze(OUTAGE_SNOOZE_S, reason) from error
 
@@ -100,7 +101,10 @@ def _opened() -> list[BaseDatabaseWrapper]:
 
 
 def _is_lost(connection: BaseDatabaseWrapper) -> bool:
-    """A deadlock and a statement timeout raise the same errors, but leave the connection usable."""
+    """Whether the connection has died.
+
+    A deadlock or a statement timeout raises the same errors, but leaves it usable.
+    """
     if not connection.errors_occurred or connection.in_atomic_block:
         return False
     return connection.connection is None or not connection.is_usable()
@@ -109,7 +113,7 @@ def _is_lost(connection: BaseDatabaseWrapper) -> bool:
 def _is_reachable(connection: BaseDatabaseWrapper) -> bool:
     _close(connection)
     try:
-        # After a restart, psycopg's pool is full of dead connections.
+        # After a database restart, psycopg's pool is full of dead connections, which `check` discards.
         if check_pool := getattr(getattr(connection, "pool", None), "check", None):
             check_pool()
         connection.ensure_connection()
@@ -119,16 +123,17 @@ def _is_reachable(connection: BaseDatabaseWrapper) -> bool:
 
 
 def _warn_rate_limited(alias: str, reason: str) -> None:
-    """A whole backlog may be put off within seconds."""
+    """Logs at most one warning per interval and database, because a whole backlog may be snoozed within seconds."""
     now_s = time.monotonic()
     if now_s >= _next_warning_s.get(alias, now_s):
         _next_warning_s[alias] = now_s + _WARNING_INTERVAL_S
-        logger.warning("executions are put off, because %s", reason)
+        logger.warning("executions are snoozed, because %s", reason)
 
 
 def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:
     if connection.in_atomic_block:
-        # The handler has left a transaction open, so this object would refuse every later query.
+        # The handler has left a transaction open. The connection object would refuse every later query, so it is
+        # discarded.
         _close(connection)
         del connections[connection.alias]
     elif connection.connection is not None:
@@ -139,7 +144,7 @@ def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:
 
 
 def _close(connection: BaseDatabaseWrapper) -> None:
-    # Django drops the connection even if the driver complains that it is broken.
+    # Django drops the connection even if the driver raises because it is broken.
     with contextlib.suppress(Error):
         connection.close()
 

@@ -9,7 +9,7 @@ from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME
 
 
 class OutboxRow(models.Model):
-    """A job that waits for a relay."""
+    """A job that waits for a relay to send it to the cluster."""
 
     objects: ClassVar["models.Manager[OutboxRow]"]
 

@@ -1,4 +1,4 @@
-"""The outbox in a Django project's database. See docs/outbox.md."""
+"""Implements the transactional outbox with Django's ORM. See docs/outbox.md."""
 
 from collections.abc import Sequence
 
@@ -14,17 +14,17 @@ from raftsched.outbox.table import Claimed, SetAside
 
 
 def relay() -> Relay:
-    """A relay for the project's outbox and cluster."""
+    """Returns a relay for the project's outbox and cluster."""
     return Relay(_Rows(), app.client, **{str(name): span for name, span in settings().relay.items()})
 
 
 def all_rows() -> QuerySet[OutboxRow]:
-    """Routers are not asked: a replica would lag behind the claims."""
+    """Returns the outbox's rows. Database routers are bypassed, because a read replica could miss recent claims."""
     return OutboxRow.objects.using(settings().outbox_database)
 
 
 class _Rows:
-    """The Table of `outbox/table.py`. Each statement commits by itself."""
+    """Implements the Table protocol of `outbox/table.py`. Each statement runs in autocommit mode."""
 
     failures = (OperationalError, InterfaceError)
 
@@ -37,7 +37,7 @@ class _Rows:
         due.filter(id__in=ids).update(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
         claimed = all_rows().filter(id__in=ids, claim=claim_id).order_by("id")
         rows = (Claimed(*found) for found in claimed.values_list(*Claimed._fields))
-        # Some drivers give a memoryview.
+        # Some drivers return a memoryview.
         return [row._replace(job=bytes(row.job)) for row in rows]
 
     def delete(self, rows: Sequence[Claimed]) -> None:

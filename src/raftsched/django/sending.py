@@ -1,4 +1,4 @@
-"""Ties each job that a project sends to the transactions that are open at that moment."""
+"""Makes the sending of a job depend on the commit of the database transactions that are open at that moment."""
 
 from collections.abc import Callable
 from functools import partial
@@ -17,20 +17,23 @@ from raftsched.outbox.table import check_payload, new_rows
 
 
 class TransactionSender:
-    """Writes jobs into the outbox if the project has one. Otherwise sends them at the commit, or else at once."""
+    """Writes jobs into the outbox if the project has one.
+
+    Otherwise sends them at the commit, or at once outside a transaction.
+    """
 
     def send(self, outgoing: Outgoing) -> None:
         if not _defer(outgoing):
             outgoing.deliver()
 
     async def asend(self, outgoing: Outgoing) -> None:
-        # The transactions belong to the thread in which the ORM runs for this coroutine.
+        # The open transactions are visible only in the thread that runs the ORM for this coroutine.
         if not await sync_to_async(_defer)(outgoing):
             await outgoing.adeliver()
 
 
 class _AtCommit:
-    """Releases jobs once the transactions of all these databases have committed."""
+    """An on_commit callback that calls `release` once the transactions of all the given databases have committed."""
 
     def __init__(self, outgoing: Outgoing, release: Callable[[], object], aliases: list[str]) -> None:
         self.outgoing = outgoing
@@ -50,7 +53,9 @@ class _AtCommit:
 
 
 def deferred_job(request_id: str) -> bytes | None:
-    """The job of a single send that waits for a commit of this thread, or for a relay."""
+    """Returns the serialized job with this request id if it still waits for a commit in this thread, or in
+    the outbox.
+    """
     for connection in connections.all(initialized_only=True):
         for _, callback, *_ in connection.run_on_commit:
             if isinstance(callback, _AtCommit) and callback.is_waiting and callback.outgoing.request_id == request_id:
@@ -61,12 +66,15 @@ def deferred_job(request_id: str) -> bytes | None:
 
 
 def _is_open(connection: BaseDatabaseWrapper) -> bool:
-    """The transaction around a TestCase does not count: it never commits, and production has none."""
+    """Whether the connection is in a transaction.
+
+    The one that wraps a TestCase does not count: it never commits, and does not exist in production.
+    """
     return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
 
 
 def _defer(outgoing: Outgoing) -> bool:
-    """False if the jobs are to be delivered now."""
+    """Writes the jobs to the outbox or defers them until the commit. Returns False if the caller must send them now."""
     aliases = [connection.alias for connection in connections.all(initialized_only=True) if _is_open(connection)]
     if not settings().outbox:
         if aliases:

@@ -1,4 +1,4 @@
-"""Reads and checks the setting RAFTSCHED."""
+"""Reads and validates the Django setting RAFTSCHED."""
 
 import functools
 from datetime import timedelta
@@ -20,7 +20,7 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
     queues: tuple[str, ...] = ()
-    # Each running attempt may hold a connection, and PostgreSQL allows 100 by default.
+    # The default is low because each running attempt may use a connection, and PostgreSQL allows 100 by default.
     concurrency: pydantic.PositiveInt = 10
     modules: tuple[str, ...] = ("tasks",)
     outbox: bool = False
@@ -30,13 +30,13 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
 
 @functools.cache
 def settings() -> Settings:
-    """Raises ImproperlyConfigured."""
+    """Returns the validated setting. Raises ImproperlyConfigured."""
     try:
         found = Settings.model_validate(getattr(project, NAME, {}))
     except pydantic.ValidationError as error:
         first = error.errors()[0]
         keys = ", ".join(map(str.upper, Settings.model_fields))
-        problem = f"is no key; the keys are {keys}" if first["type"] == "extra_forbidden" else first["msg"]
+        problem = f"is not a known key; the keys are {keys}" if first["type"] == "extra_forbidden" else first["msg"]
         raise ImproperlyConfigured(f"{NAME}{''.join(f'[{key!r}]' for key in first['loc'])}: {problem}") from None
     if found.outbox and found.outbox_database not in project.DATABASES:
         raise ImproperlyConfigured(f"{NAME}['OUTBOX_DATABASE']: DATABASES has no {found.outbox_database!r}")

@@ -1,4 +1,4 @@
-"""The names of Django's task framework: from `django.tasks`, or from its backport `django_tasks`."""
+"""Imports Django's task framework from `django.tasks`, or from its backport `django_tasks`."""
 
 from typing import TYPE_CHECKING
 

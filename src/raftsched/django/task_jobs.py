@@ -1,4 +1,4 @@
-"""A task of `django.tasks` as a job: its settings, name, priority and payload."""
+"""Converts a task of `django.tasks` to a job, and back: its settings, name, priority and payload."""
 
 from __future__ import annotations
 
@@ -20,20 +20,24 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 JOB_SETTINGS = ("retry", "run_timeout")
-# The least priority of Django for each of raftsched's from 1 on. The steps are fine near 0, as people's numbers are.
+# The lowest Django priority that maps to each raftsched priority from 1 to 9. The steps are finer near 0, where most
+# users choose their values.
 _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftschedTask(Task):  # type: ignore[type-arg]
-    """A task that also takes these settings of a job."""
+    """A task that also accepts the job settings `retry` and `run_timeout`."""
 
     retry: RetryPolicy | None = None
     run_timeout: timedelta | float | None = None
 
 
 def job_name(result_id: str) -> str:
-    """The result's id is needed before the job exists, so the job is found by a name. It is the request id too."""
+    """Returns the name, and request id, of a result's job.
+
+    Django needs the result's id before the job has an id, so the job is looked up by name.
+    """
     return f"django-task-{result_id}"
 
 
@@ -42,13 +46,15 @@ def job_priority(priority: int) -> int:
 
 
 def job_setting(task: Task[..., Any], name: str) -> Any:
-    """The task's own value, or else that in its backend's OPTIONS."""
+    """Returns the task's value for a setting, or else the value in its backend's OPTIONS."""
     own = getattr(task, name, None)
     return task.get_backend().options.get(name) if own is None else own
 
 
 def job_spec(result: TaskResult[..., Any]) -> JobSpec:
-    """Raises InvalidField for a setting, and TypeError or ValueError for arguments that JSON cannot hold."""
+    """Builds the job. Raises InvalidField for a setting, and TypeError or ValueError for arguments that are
+    not JSON.
+    """
     task, run_timeout = result.task, job_setting(result.task, "run_timeout")
     run_after, enqueued_at = _aware(task.run_after), _aware(result.enqueued_at)
     payload = {
@@ -75,7 +81,7 @@ def job_spec(result: TaskResult[..., Any]) -> JobSpec:
 
 
 def enqueued_result(task: Task[..., Any], payload: bytes, queue: str) -> TaskResult[..., Any]:
-    """The result as `enqueue` returned it, read from the job."""
+    """Rebuilds the result that `enqueue` returned, from the job's payload."""
     sent = json.loads(payload)
     run_after, enqueued_at = (
         project_time(sent[key] and datetime.fromisoformat(sent[key])) for key in ("run_after", "enqueued_at")
@@ -104,7 +110,7 @@ def ready_result(
 
 
 def project_time(time: datetime | None) -> datetime | None:
-    """An aware time, in the form that USE_TZ asks for."""
+    """Converts an aware time to the form that USE_TZ requires: unchanged, or naive in the default time zone."""
     if time is None or project.USE_TZ:
         return time
     return timezone.make_naive(time, timezone.get_default_timezone())

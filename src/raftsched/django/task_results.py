@@ -25,7 +25,7 @@ _UNCOUNTED = (AttemptOutcome.SNOOZED, AttemptOutcome.LEASE_LOST)
 
 
 def set_fields(result: TaskResult[..., Any], **fields: object) -> None:
-    """Results are frozen for all but their backend."""
+    """Sets fields of a result. TaskResult is a frozen dataclass that only its backend may modify."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
 
@@ -50,7 +50,10 @@ def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
 
 
 def fill_attempts(result: TaskResult[..., Any], execution: Execution) -> None:
-    """The cluster keeps the last ten attempts. Older ones count, with an empty worker id and no error."""
+    """Fills in the attempts.
+
+    The cluster keeps only the last ten; older ones appear with an empty worker id and no error.
+    """
     counted = [attempt for attempt in execution.attempts if attempt.outcome not in _UNCOUNTED]
     workers = {attempt.number: attempt.worker for attempt in counted}
     begun = [project_time(attempt.start_time or attempt.lease_time) for attempt in counted]

@@ -1,4 +1,4 @@
-"""Makes each task of `django.tasks` a handler of the project's Worker, and runs it with Django's signals."""
+"""Registers each task of `django.tasks` as a handler of the project's Worker, and runs it with Django's signals."""
 
 from __future__ import annotations
 
@@ -28,13 +28,14 @@ from raftsched.django.task_api import (
 from raftsched.django.task_jobs import enqueued_result, job_setting
 from raftsched.django.task_results import fill_attempts, set_fields
 
-# By handler. A job's handler is looked up here and never imported: whoever may create jobs chooses its name.
+# The tasks by handler name. A job's handler is looked up here and never imported by name, because anyone who may create
+# jobs controls that name.
 _tasks: dict[str, Task[..., Any]] = {}
 _lock = threading.Lock()
 
 
 def register(task: Task[..., Any]) -> None:
-    """Raises InvalidField for a path that is no name of a handler."""
+    """Registers the task as a handler. Raises InvalidField if its path is not a valid handler name."""
     path = task.module_path
     with _lock:
         if path not in _tasks:
@@ -44,9 +45,9 @@ def register(task: Task[..., Any]) -> None:
 
 
 def register_imported() -> None:
-    """Registers the tasks of all imported modules. Any of them may come with `using(backend=...)`."""
+    """Registers the tasks of all imported modules, because `using(backend=...)` can send any of them to raftsched."""
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is type(sys)]
-    # `isinstance` would wake lazy objects.
+    # `isinstance` would force the evaluation of Django's lazy objects.
     found = [value for names in modules for value in list(names.values()) if issubclass(type(value), Task)]
     for task in found:
         if task.module_path.isascii():
@@ -60,7 +61,10 @@ def task_of(handler: str) -> Task[..., Any] | None:
 
 
 def _run(context: Context, payload: bytes) -> bytes:
-    """Runs in a thread. A coroutine gets an event loop of its own there, as with Django's own backends."""
+    """The handler of every Django task.
+
+    It runs in a thread, where a coroutine gets its own event loop, as with Django's built-in backends.
+    """
     result = _started(context, payload)
     task, sender = result.task, type(result.task.get_backend())
     signals.task_started.send_robust(sender, task_result=result)
@@ -74,7 +78,7 @@ def _run(context: Context, payload: bytes) -> bytes:
             text = "".join(traceback.format_exception(error))
             result.errors.append(TaskError(exception_class_path=path, traceback=text))
             set_fields(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
-            # Receivers read the error from `sys.exc_info`.
+            # The signal is sent inside the `except` block, because receivers read the error from `sys.exc_info`.
             signals.task_finished.send_robust(sender, task_result=result)
         raise
     set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
@@ -101,7 +105,10 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
 
 
 def _as_json(returned: object) -> tuple[Any, bytes]:
-    """The work is done, so a value that cannot be kept is no reason for another attempt."""
+    """Returns the normalized and the encoded return value.
+
+    Raises PermanentError if it cannot be stored, because a retry would only repeat finished work.
+    """
     try:
         value = normalize_json(returned)
         text = json.dumps(value, separators=(",", ":"), allow_nan=False)

@@ -1,7 +1,7 @@
-"""The outbox: jobs are written in an application's transaction, and a relay hands them to the cluster.
+"""The transactional outbox: an application writes jobs to a table in its own transaction, and a relay sends them on.
 
-`table.py` says what a row holds, and `relay.py` decides when a row is handed over, tried again or set aside.
-`sqlalchemy.py` and `django/outbox.py` keep the rows. See docs/outbox.md.
+`table.py` defines the rows. `relay.py` sends them to the cluster, retries them, and sets aside those that need an
+operator. `sqlalchemy.py` and `django/outbox.py` implement the table. See docs/outbox.md.
 """
 
 from raftsched.outbox.relay import Relay

@@ -1,9 +1,11 @@
-"""The relay, which hands the rows of an outbox to the cluster.
+"""The relay, which sends the jobs in an outbox table to the cluster.
 
-A round claims rows, registers each job under the row's request id, and deletes the row. A relay may die at any point:
-its claim runs out, and the next round repeats the request, which the cluster answers without a second job. Claims only
-save work, so any number of relays may run. The cluster forgets a request id after some days. A row that was first
-claimed longer ago is therefore never repeated: it is set aside for a person.
+Each round claims rows, registers each job under the row's request id, and deletes the row. A relay may crash at any
+point: its claim expires, and a later round repeats the request, which the cluster deduplicates. Claims only avoid
+duplicate work, so any number of relays may run.
+
+The cluster forgets a request id after some days. A row that was first claimed longer ago could create a duplicate job.
+It is therefore *set aside*, like a row that the cluster rejects: it stays until an operator retries or discards it.
 """
 
 import asyncio
@@ -31,13 +33,13 @@ from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
 
 logger = logging.getLogger(__name__)
 
-# A round holds its jobs in memory, each of up to 256 KiB.
+# The number of rows in one round. All their jobs are in memory at once, each of up to 256 KiB.
 ROUND_ROWS = 200
 _LONGEST_PAUSE_S = 5.0
-# A stopping relay gets this long to end its round. Another relay repeats a round that was left.
+# A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
 _LAST_ROUND_S = 2.0
 _MILLISECOND = timedelta(milliseconds=1)
-# These answers say nothing about the job.
+# These status codes do not mean that the job is invalid, so its row is retried.
 _RETRYABLE_CODES = (
     grpc.StatusCode.UNAUTHENTICATED,
     grpc.StatusCode.PERMISSION_DENIED,
@@ -51,14 +53,14 @@ _IN_DOUBT = (
 
 
 class Relay:
-    """Hands the jobs of an outbox to the cluster, each once.
+    """Sends the jobs of an outbox to the cluster, so that each is created exactly once.
 
     Args:
         table: The outbox.
         client: The client that registers the jobs.
-        poll: The pause after a look at an empty outbox, which is the longest usual wait of a job.
-        claim: The time for which other relays leave a claimed row alone.
-        memory: The time for which the cluster surely remembers a request id. Keep it below `[retention] request_ids`.
+        poll: The polling interval while the outbox is empty, which is normally the longest that a job waits.
+        claim: How long other relays skip a row that this relay has claimed.
+        memory: How long the cluster is sure to remember a request id. Keep it below `[retention] request_ids`.
 
     Durations are timedeltas or seconds. Raises InvalidField.
     """
@@ -80,14 +82,14 @@ class Relay:
         self._denial: PermissionDenied | None = None
 
     def hand_over(self) -> int:
-        """Hands over all rows that are due, and returns their number. Raises the errors of cluster and database."""
+        """Sends all rows that are due, and returns their number. Raises the errors of the cluster and the database."""
         handed_over = 0
         while rows := self._claim():
             handed_over += self._send(rows)
         return handed_over
 
     def run(self, stop: threading.Event | None = None) -> None:
-        """Hands rows over until `stop` is set. Outlasts failures of the database and of the cluster."""
+        """Sends rows until `stop` is set. Retries with backoff while the database or the cluster fails."""
         stop = stop or threading.Event()
         transient_errors: tuple[type[Exception], ...] = (RaftschedError, *self._table.failures)
         pause_s, is_failing = 0.0, False
@@ -98,11 +100,11 @@ class Relay:
                     self._send(rows)
                 except transient_errors as error:
                     pause_s, is_failing = min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S), True
-                    logger.warning("the outbox is held up, next try in %g s: %s", pause_s, error)
+                    logger.warning("the outbox relay failed, retrying in %g s: %s", pause_s, error)
                     self._table.rest()
                 else:
                     if is_failing and rows:
-                        logger.info("the outbox flows again")
+                        logger.info("the outbox relay has recovered")
                         is_failing = False
                     pause_s = 0.0 if len(rows) == ROUND_ROWS else self._poll_s
         finally:
@@ -110,7 +112,7 @@ class Relay:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """Runs the relay in a thread for the time of a block."""
+        """Runs the relay in a thread for the duration of a `with` block."""
         stop = threading.Event()
         thread = threading.Thread(target=self._run_with_restarts, args=(stop,), name="raftsched-relay", daemon=True)
         thread.start()
@@ -131,16 +133,16 @@ class Relay:
             await asyncio.to_thread(stack.close)
 
     def backlog(self) -> Backlog:
-        """Counts the rows."""
+        """Returns the numbers of waiting and set-aside rows, and the age of the oldest waiting row."""
         waiting, oldest_ms, set_aside = self._table.count()
         return Backlog(waiting, None if oldest_ms is None else max(0, now_ms() - oldest_ms) * _MILLISECOND, set_aside)
 
     def set_aside(self) -> Sequence[SetAside]:
-        """The rows that wait for a person, oldest first."""
+        """Returns the rows that are set aside until an operator retries or discards them, oldest first."""
         return self._table.rows_set_aside()
 
     def retry(self, row_id: int) -> None:
-        """Has a row that is set aside handed over again. Raises InvalidField for any other id."""
+        """Queues a set-aside row to be sent again. Raises InvalidField for any other id."""
         _require_set_aside(self._table.retry(row_id), row_id)
 
     def discard(self, row_id: int) -> None:
@@ -148,7 +150,10 @@ class Relay:
         _require_set_aside(self._table.discard(row_id), row_id)
 
     def _run_with_restarts(self, stop: threading.Event) -> None:
-        """Nobody would notice the end of a thread, while the application goes on writing jobs."""
+        """Restarts the relay after any exception.
+
+        Otherwise the thread would die unnoticed while the application keeps writing jobs.
+        """
         while not stop.is_set():
             try:
                 self.run(stop)
@@ -157,14 +162,19 @@ class Relay:
                 stop.wait(_LONGEST_PAUSE_S)
 
     def _claim(self) -> Sequence[Claimed]:
-        # A relay with a worker's token must leave the rows to those that can hand them over.
+        # After a PermissionDenied, the relay claims nothing until its token may create jobs. Otherwise it would keep
+        # rows from relays that can send them.
         if self._denial is not None and "CreateJob" not in self._client.who_am_i().calls:
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
         return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
 
     def _send(self, claimed: Sequence[Claimed]) -> int:
-        """Returns the number of rows handed over. Raises an error of the cluster once all other rows are settled."""
+        """Registers the jobs of claimed rows, and deletes or sets aside each row. Returns the number of jobs
+        registered.
+
+        If a row fails with a transient error, the other rows are still processed, and the error is raised afterwards.
+        """
         rows, forgotten_ms = [], now_ms() - self._memory_ms
         for row in claimed:
             if row.first_claimed_ms < forgotten_ms:
@@ -191,18 +201,21 @@ class Relay:
         return len(registered)
 
     def _set_aside(self, row: Claimed, error: str) -> None:
-        # PostgreSQL refuses a text with NUL, and a refusal may quote the job.
+        # PostgreSQL rejects text that contains NUL, and an error message may quote the job.
         self._table.set_aside(row, error.replace("\0", "\\0"))
         logger.error("row %d of the outbox, a job for %s, is set aside: %s", row.id, row.handler, error)
 
 
 def _was_registered_and_removed(error: RaftschedError) -> bool:
-    """The same error for a job's missing upstream names a field."""
+    """Whether the request was a repeat whose job has since been deleted.
+
+    A missing upstream raises JobNotFound too, but with a field.
+    """
     return isinstance(error, JobNotFound) and not error.field
 
 
 def _is_permanent(error: RaftschedError) -> bool:
-    """Whether the job itself is at fault, so that no repeat would help."""
+    """Whether the job itself is at fault, so that a retry would not help."""
     if isinstance(error, InvalidField):
         return True
     return error.code not in (None, *_RETRYABLE_CODES) and not isinstance(error, Unavailable | DisksNearlyFull)

@@ -1,4 +1,4 @@
-"""The outbox for SQLAlchemy 2, with blocking and asynchronous sessions. See docs/outbox.md."""
+"""Implements the transactional outbox for SQLAlchemy 2, with blocking and asynchronous sessions. See docs/outbox.md."""
 
 import asyncio
 import contextlib
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# MySQL takes a MEDIUMBLOB for this length. Its plain BLOB holds less than a payload.
+# This length makes MySQL use a MEDIUMBLOB. Its plain BLOB is smaller than the largest payload.
 _JOB_BYTES = 2**24 - 1
 
 
 class Outbox:
     """Adds the outbox's table to `metadata`, from which `create_all` or Alembic creates it.
 
-    `namespace` serves for a JobSpec that names none.
+    `namespace` is the default for a JobSpec that has none.
     """
 
     def __init__(self, metadata: sql.MetaData, *, namespace: str = "default", table_name: str = TABLE_NAME) -> None:
@@ -57,7 +57,7 @@ class Outbox:
     ) -> None:
         """Writes the jobs in the session's transaction. Raises InvalidField.
 
-        With a `request_id`, a transaction that the application repeats makes no second job.
+        With a `request_id`, a transaction that the application repeats creates no duplicate job.
         """
         if not isinstance(session, Session | scoped_session | sql.Connection):
             raise InvalidField("must be a Session or a Connection; for an AsyncSession, await aadd", field="session")
@@ -74,7 +74,7 @@ class Outbox:
             await session.execute(self.table.insert(), rows)
 
     def relay(self, engine: sql.Engine, client: SyncClient, **timing: timedelta | float) -> Relay:
-        """A relay for this outbox. `timing` has the keyword arguments of Relay."""
+        """Returns a relay for this outbox. `timing` takes the keyword arguments of Relay."""
         if not isinstance(engine, sql.Engine):
             raise InvalidField("must be an Engine; for an AsyncEngine, use relaying", field="engine")
 
@@ -88,7 +88,7 @@ class Outbox:
     async def relaying(
         self, engine: "sql.Engine | AsyncEngine", client: SyncClient, **timing: timedelta | float
     ) -> AsyncIterator[Relay]:
-        """Runs a relay for the time of a block, such as an application's lifespan.
+        """Runs a relay for the duration of an `async with` block, such as an application's lifespan.
 
         The relay's methods block, so call them through `asyncio.to_thread`.
         """
@@ -105,7 +105,7 @@ class Outbox:
 
 
 class _OnLoop:
-    """Runs the transactions of other threads on the current event loop, to which the engine's connections belong."""
+    """Lets other threads run transactions on the current event loop, to which the engine's connections belong."""
 
     def __init__(self, engine: "AsyncEngine") -> None:
         self._engine = engine
@@ -122,7 +122,7 @@ class _OnLoop:
 
 
 class _Rows:
-    """The Table of `outbox/table.py`. `transact` calls a function in a transaction of its own."""
+    """Implements the Table protocol of `outbox/table.py`. `transact` calls a function in a new transaction."""
 
     # asyncpg reports a refused connection as an OSError.
     failures = (sql.exc.DBAPIError, sql.exc.TimeoutError, OSError)
@@ -169,7 +169,7 @@ class _Rows:
         return bool(self._write(self._table.delete().where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
 
     def rest(self) -> None:
-        """The engine's pool has the connections."""
+        """Does nothing, because the engine's pool manages the connections."""
 
     def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
         ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]

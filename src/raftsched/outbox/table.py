@@ -1,15 +1,17 @@
-"""The rows of an outbox, and the statements that a relay needs of their table.
+"""Defines the rows of an outbox table, and the operations that a relay performs on them.
+
+A relay *claims* a row to keep other relays from sending it for a while. It *sets aside* a row that needs an operator.
 
 | Column | Contents |
 |---|---|
-| id | the order of writing |
-| request_id | the id under which every relay registers the job |
-| handler | the job's handler, for people |
+| id | ascending in the order of insertion |
+| request_id | the idempotency key under which any relay registers the job |
+| handler | the job's handler, for display |
 | job | the serialized job |
-| written_ms | the time of writing |
+| written_ms | the time of insertion |
 | due_ms | no relay claims the row before this time; NULL while the row is set aside |
-| claim | the mark of the relay's round that claimed the row last |
-| first_claimed_ms | the time of the first claim: no request for the job is older |
+| claim | the random id of the latest claim |
+| first_claimed_ms | the time of the first claim; the job was not sent before it |
 | error | the reason why the row is set aside |
 """
 
@@ -32,7 +34,7 @@ CLAIM_LENGTH = 32
 
 
 class Claimed(NamedTuple):
-    """A row that a relay is to hand over."""
+    """A row that a relay has claimed, and is about to send."""
 
     id: int
     request_id: str
@@ -42,7 +44,7 @@ class Claimed(NamedTuple):
 
 
 class SetAside(NamedTuple):
-    """A row that no relay tries any more, until a person retries or discards it."""
+    """A row that relays skip until an operator retries or discards it."""
 
     id: int
     request_id: str
@@ -52,7 +54,10 @@ class SetAside(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """The rows of an outbox. `oldest` is the age of the oldest waiting row; it grows while no relay works."""
+    """The row counts of an outbox.
+
+    `oldest` is the age of the oldest waiting row; it grows while no relay is working.
+    """
 
     waiting: int
     oldest: timedelta | None
@@ -60,34 +65,41 @@ class Backlog:
 
 
 class Table(Protocol):
-    """An outbox in a database. No lock is held between two calls, so a relay that hangs holds nothing up."""
+    """An outbox in a database. No lock is kept between calls, so a relay that hangs does not block others."""
 
     @property
     def failures(self) -> tuple[type[Exception], ...]:
-        """The errors of a database that may answer again later."""
+        """The exception classes that indicate a transient failure of the database."""
 
     def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
-        """Marks the first rows that are due and puts them off until `until_ms`. The change is committed on return."""
+        """Claims up to `limit` of the oldest due rows until `until_ms`, and returns them.
+
+        The claim is committed on return.
+        """
 
     def delete(self, rows: Sequence[Claimed]) -> None:
-        """Matches request ids as well as ids: SQLite and MySQL may give a deleted row's id to a new row."""
+        """Deletes the rows. It must match request ids as well as ids, because SQLite and MySQL may reuse a deleted
+        row's id.
+        """
 
     def set_aside(self, row: Claimed, error: str) -> None:
-        """Matches like `delete`."""
+        """Sets the row aside with the error. It must match the request id too, like `delete`."""
 
     def count(self) -> tuple[int, int | None, int]:
-        """The number of waiting rows, the least `written_ms` among them, and the number of rows set aside."""
+        """Returns the number of waiting rows, the earliest `written_ms` among them, and the number of rows
+        set aside.
+        """
 
     def rows_set_aside(self) -> Sequence[SetAside]: ...
 
     def retry(self, row_id: int) -> bool:
-        """Makes a row that is set aside like a new row. False if there is no such row."""
+        """Resets a set-aside row so that it is sent like a new row. Returns False if there is no such row."""
 
     def discard(self, row_id: int) -> bool:
-        """Deletes a row that is set aside. False if there is no such row."""
+        """Deletes a set-aside row. Returns False if there is no such row."""
 
     def rest(self) -> None:
-        """Lets go of a connection that has failed, or that the relay's thread needs no longer."""
+        """Releases the thread's database connection, after a failure or when the relay stops."""
 
 
 def now_ms() -> int:
@@ -95,7 +107,10 @@ def now_ms() -> int:
 
 
 def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -> list[dict[str, Any]]:
-    """The columns of a row for each job. Raises InvalidField, while the transaction can still be rolled back."""
+    """Returns the column values of one row for each job.
+
+    Raises InvalidField now, while the transaction can be rolled back.
+    """
     key = convert.request_id(request_id)
     keys = [key] if len(specs) == 1 else [f"{key}#{number}" for number in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:
@@ -116,5 +131,5 @@ def _new_row(spec: JobSpec, namespace: str, request_id: str) -> dict[str, Any]:
     if not 1 <= len(spec.handler or "") <= HANDLER_LENGTH:
         raise InvalidField(f"must have 1 to {HANDLER_LENGTH} characters", field="handler")
     check_payload(spec)
-    # A new row is due at once, whatever the clocks of the application and the relay say.
+    # A due time of 0 makes the row due at once, even if the clocks of the application and the relay differ.
     return {"request_id": request_id, "handler": spec.handler, "job": job, "written_ms": now_ms(), "due_ms": 0}

@@ -1,4 +1,4 @@
-"""The backend keeps the contract of `django.tasks`."""
+"""The backend fulfils the contract of `django.tasks`."""
 
 import logging
 import sys
@@ -177,7 +177,7 @@ class Backend(TransactionTestCase):
         with pytest.raises(InvalidTask):
             add.using(queue_name="unknown")
         with self.settings(TASKS={"default": {"BACKEND": BACKEND, "QUEUES": [], "OPTIONS": {"retry": 3}}}):
-            with pytest.raises(InvalidTask, match="'Big Mail' is no name of a queue"):
+            with pytest.raises(InvalidTask, match="'Big Mail' is not a valid queue name"):
                 add.using(queue_name="Big Mail")
             with transaction.atomic(), pytest.raises(InvalidField, match="retry"):
                 add.enqueue(1)

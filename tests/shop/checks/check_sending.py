@@ -1,4 +1,4 @@
-"""Jobs follow the transactions of a Django project."""
+"""Jobs are sent only if the Django transaction around them commits."""
 
 import contextlib
 import io
@@ -152,7 +152,7 @@ class InATestsTransaction(TestCase):
 class Settings(SimpleTestCase):
     def test_a_wrong_setting_is_named(self):
         for given, text in (
-            ({"NODE": []}, r"RAFTSCHED\['NODE'\]: is no key; the keys are NODES, "),
+            ({"NODE": []}, r"RAFTSCHED\['NODE'\]: is not a known key; the keys are NODES, "),
             ({"NODES": "host:7101"}, r"RAFTSCHED\['NODES'\]: "),
             ({"CONCURRENCY": 0}, r"RAFTSCHED\['CONCURRENCY'\]: .*greater than 0"),
             ({"RELAY": {"pol": 1}}, r"RAFTSCHED\['RELAY'\]\['pol'\].*'poll'"),

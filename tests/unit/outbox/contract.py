@@ -1,4 +1,4 @@
-"""The tests that a relay passes on every kind of table. A TestCase adds `write` and `relay`."""
+"""The tests that a relay must pass with every implementation of the table. A TestCase adds `write` and `relay`."""
 
 import contextlib
 import time
@@ -20,7 +20,7 @@ class Killed(BaseException):
 
 
 def later(**span):
-    """Moves the relays' clock."""
+    """Advances the relays' clock."""
     time_ms = round((time.time() + timedelta(**span).total_seconds()) * 1000)
     return mock.patch("raftsched.outbox.relay.now_ms", return_value=time_ms)
 

@@ -1,1 +1,1 @@
-"""The place where Django looks for commands."""
+"""The package in which Django finds management commands."""

@@ -1,1 +1,1 @@
-"""The history of the outbox's table."""
+"""The migrations of the outbox's table."""

@@ -1,4 +1,4 @@
-"""`manage.py raftsched_outbox`: runs a relay, shows the outbox, and deals with rows that are set aside."""
+"""`manage.py raftsched_outbox`: runs a relay, shows the outbox, and retries or discards rows that are set aside."""
 
 import contextlib
 import signal
@@ -18,14 +18,15 @@ class Command(BaseCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         actions = parser.add_subparsers(dest="action", title="actions")
         actions.add_parser("status", help="Count the rows, and list those that are set aside. This is the default.")
-        actions.add_parser("relay", help="Hand jobs to the cluster, until SIGTERM or Ctrl-C.")
-        for name, text in (("retry", "Hand rows that are set aside over again."), ("discard", "Delete such rows.")):
+        actions.add_parser("relay", help="Send the outbox's jobs to the cluster, until SIGTERM or Ctrl-C.")
+        for name, text in (("retry", "Retry rows that are set aside."), ("discard", "Delete rows that are set aside.")):
             actions.add_parser(name, help=text).add_argument("rows", type=int, nargs="+", metavar="ROW")
 
     def handle(self, *_: Any, action: str | None, **options: Any) -> None:
         chosen = relay()
         if action == "relay":
-            # A relay may end at any point, so it does not wait for a cluster that is away.
+            # A relay can safely stop at any point, so SIGTERM interrupts it even while it waits for an unreachable
+            # cluster.
             signal.signal(signal.SIGTERM, signal.default_int_handler)
             with default_logging(), contextlib.suppress(KeyboardInterrupt):
                 chosen.run()

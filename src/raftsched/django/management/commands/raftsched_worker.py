@@ -1,4 +1,4 @@
-"""`manage.py raftsched_worker`: `raftsched worker` for the project's tasks, with the outbox's relay beside it."""
+"""`manage.py raftsched_worker`: runs `raftsched worker` for the project's tasks, and the outbox's relay if enabled."""
 
 import contextlib
 from typing import Any
@@ -13,7 +13,7 @@ from raftsched.django.application import app
 from raftsched.django.outbox import relay
 from raftsched.django.settings import settings
 
-# These options of `raftsched worker` serve other handlers than an application's.
+# These options of `raftsched worker` configure shell and HTTP handlers, which do not apply to a Django project.
 _UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}
 _OPTIONS = {
     str(option.name): option
@@ -27,7 +27,7 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         for name, option in _OPTIONS.items():
-            # The setting RAFTSCHED has the defaults here.
+            # The defaults are removed from the help, because here they come from the setting RAFTSCHED.
             text = (option.help or "").partition("  [default")[0].replace("%", "%%")
             if option.is_flag:
                 parser.add_argument(*option.opts, dest=name, action="store_true", help=text)
@@ -41,7 +41,7 @@ class Command(BaseCommand):
             raise CommandError(f"no installed app has a task in a module named {' or '.join(settings().modules)}")
         app.queues = settings().queues or app.queues
         if settings().outbox:
-            # The hook runs once the options have told the app its nodes.
+            # The relay starts in a hook, because the app's node addresses are final only after the options are applied.
             running = contextlib.ExitStack()
             app.on_start(lambda: running.enter_context(relay().running()))
             app.on_stop(running.close)
@@ -51,7 +51,7 @@ class Command(BaseCommand):
 
 
 def _register_django_tasks() -> None:
-    """Makes handlers of the tasks of `django.tasks`, and serves the queues of raftsched's backends."""
+    """Registers the tasks of `django.tasks` as handlers, and adds the queues of raftsched's backends to the worker."""
     if not hasattr(project, "TASKS"):
         return
     # Django before 6.0 has these modules only with the backport.
@@ -73,7 +73,7 @@ def _arguments(options: dict[str, Any]) -> list[str]:
         if option.is_flag:
             arguments += [option.opts[0]] if given else []
         elif given is not None:
-            # `call_command` passes single values.
+            # `call_command` passes single values instead of lists.
             values = given if isinstance(given, list | tuple) else [given]
             arguments += [f"{option.opts[0]}={value}" for value in values]
     return arguments
