@@ -1,8 +1,9 @@
-"""raftsched, a job scheduler replicated by Raft. The SDK's classes are here too: `from raftsched import Client`.
+"""raftsched, a job scheduler replicated by Raft. The SDK's classes are exported here: `from raftsched import Client`.
 
 The SDK is loaded on first use, so that importing another part of the package does not import gRPC.
 
-PYTEST_DONT_REWRITE: pytest would warn when a program has imported this package before its plugin.
+PYTEST_DONT_REWRITE: without this marker, pytest warns if a program has imported the package before pytest loads its
+plugin.
 """
 
 from importlib import import_module
@@ -17,7 +18,8 @@ else:
     def __getattr__(name: str) -> object:
         if name == "__version__":
             return import_module("raftsched.version").VERSION
-        # `from raftsched import model` asks here first, and must not load the SDK.
+        # `from raftsched import model` calls this function first, and must not load the SDK. So only capitalized names
+        # do.
         if name[:1].isupper() and name in (sdk := import_module("raftsched.client")).__all__:
             return getattr(sdk, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

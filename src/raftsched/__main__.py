@@ -4,7 +4,11 @@ import gc
 
 
 def run() -> None:
-    """Imports make lasting objects only. Sparing them the collector, now and at the exit, saves a sixth of a call."""
+    """Runs the command line.
+
+    Imports create only long-lived objects. Exempting them from garbage collection, during the import and at exit, saves
+    about a sixth of a short command's run time.
+    """
     gc.disable()
     from raftsched.cli.main import main
 

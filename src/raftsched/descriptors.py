@@ -1,4 +1,4 @@
-"""Reads protobuf's descriptors alike in all supported releases of protobuf."""
+"""Reads protobuf descriptors in a way that works with all supported versions of protobuf."""
 
 from collections.abc import Callable
 from operator import attrgetter
@@ -12,7 +12,7 @@ def _has_repeated_label(field: Any) -> bool:
     return bool(field.label == FieldDescriptor.LABEL_REPEATED)
 
 
-# Whether a field is repeated, as maps are too. protobuf 5 has only `label`, and protobuf 7 only `is_repeated`.
+# Whether a field is repeated, which includes maps. protobuf 5 has only `label`, and protobuf 7 only `is_repeated`.
 is_list: Callable[[Any], bool] = (
     attrgetter("is_repeated") if hasattr(Duration.DESCRIPTOR.fields[0], "is_repeated") else _has_repeated_label
 )

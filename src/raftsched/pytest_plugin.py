@@ -1,4 +1,4 @@
-"""The pytest fixture `raftsched_cluster`. pytest loads this module at every start, so it imports the rest on demand."""
+"""The pytest fixture `raftsched_cluster`. pytest loads this plugin on every run, so it imports the package lazily."""
 
 from collections.abc import Iterator
 from pkgutil import resolve_name
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    # pytest would compile a plugin's whole package anew to rewrite its assertions, which takes seconds in a fresh
+    # pytest would recompile a plugin's whole package to rewrite its assertions, which takes seconds in a fresh
     # environment. It has no public way to opt out.
     getattr(getattr(pluginmanager, "rewrite_hook", None), "_must_rewrite", set()).discard("raftsched")
     parser.addini("raftsched_workers", "the workers of the fixture raftsched_cluster, as module:name", type="args")
@@ -23,12 +23,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def raftsched_cluster(request: pytest.FixtureRequest) -> Iterator["LocalCluster"]:
-    """An empty raftsched cluster in this process, to which all clients talk; see raftsched.testing.LocalCluster."""
+    """An empty raftsched cluster in this process, to which all clients connect; see raftsched.testing.LocalCluster."""
     from raftsched.testing import LocalCluster
 
     workers = [resolve_name(name) for name in request.config.getini("raftsched_workers")]
     settings: dict[str, Any] = {}
-    # The test's own marker comes last, after those of its module and class.
+    # The test's own marker is applied last, so that it overrides those of its module and class.
     for marker in reversed([*request.node.iter_markers("raftsched")]):
         workers += marker.args
         settings |= marker.kwargs

@@ -1,7 +1,7 @@
-"""Support for the tests of applications: a real node in the test's process, with a clock that the test moves.
+"""Support for testing applications: a real node in the test's process, with a clock that the test controls.
 
-`cluster.py` is the test's side. `node.py` runs the engine, and `channel.py` carries the clients' calls to it.
-`work_loop.py` decides which worker runs next and where the clock stops, `worker_session.py` is a worker's session, and
+`cluster.py` is the API that tests use. `node.py` runs the node, and `channel.py` carries the clients' calls to it.
+`work_loop.py` picks the next worker and advances the clock, `worker_session.py` leases executions for one worker, and
 `attempts.py` calls the handlers.
 """
 

@@ -1,4 +1,4 @@
-"""One attempt: the call of its handler on the test's side, and the record that the test gets of it."""
+"""Calls a handler in the test's thread or event loop, and records the attempt's outcome for the test."""
 
 import asyncio
 import contextlib
@@ -15,7 +15,7 @@ from raftsched.client.worker.handlers import Handler, Mode
 
 
 class HandlerFailed(Exception):
-    """An attempt has failed although its handler raised nothing: it timed out, or its result cannot be kept."""
+    """An attempt has failed although its handler raised nothing: it timed out, or its result cannot be stored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,30 +27,34 @@ class Ran:
     execution_id: int
     attempt: int
     scheduled_for: datetime
-    # By the cluster's clock. A retry runs later than it was scheduled for.
+    # When the attempt ran, by the cluster's clock. For a retry, this is later than `scheduled_for`.
     time: datetime
     payload: bytes
-    # The handler's result, as the cluster keeps it.
+    # The handler's result, as the cluster stores it.
     result: bytes
     # The reason why the attempt failed, with the handler's traceback; None if it did not fail.
     error: BaseException | None
     snoozed: bool
 
     def json(self) -> Any:
-        """The result, decoded from JSON. Raises ValueError."""
+        """Returns the result, decoded from JSON. Raises ValueError."""
         return json.loads(self.result)
 
 
 class HandlerCall:
-    """A call that the worker's runner has begun, and that the test makes in its place, with its context variables."""
+    """A pending call of a handler.
+
+    The worker's runner creates it on the node's event loop, and awaits `outcome`. The test's thread makes the call with
+    `make` or `amake`, using the runner's context variables.
+    """
 
     def __init__(self, handler: Handler, context: Context) -> None:
         self.context = context
         self.is_async = handler.mode is Mode.ASYNC
         self.returned: object = None
-        # A test that is interrupted may never make the call.
+        # The initial outcome is a cancellation, because a test that is interrupted may never make the call.
         self.error: BaseException | None = asyncio.CancelledError()
-        # Cancels an asynchronous handler. Any thread.
+        # Cancels an asynchronous handler. Any thread may call it.
         self.cancel: Callable[[], object] = lambda: None
         self._function = handler.function
         self._variables = contextvars.copy_context()
@@ -82,7 +86,10 @@ class HandlerCall:
             await asyncio.to_thread(self.make)
 
     async def outcome(self, made: asyncio.Event) -> object:
-        """Returns or raises as the handler did, on the runner's side, once the call is `made`."""
+        """Waits until `made` is set, then returns or raises as the handler did.
+
+        A cancellation is forwarded to the handler.
+        """
         while not made.is_set():
             with contextlib.suppress(asyncio.CancelledError):
                 await made.wait()

@@ -1,4 +1,4 @@
-"""A gRPC channel without a network: it carries serialized messages from any event loop to the local node's services."""
+"""An in-process gRPC channel, which carries serialized messages from any event loop to the local node's services."""
 
 import asyncio
 import contextlib
@@ -26,13 +26,16 @@ def _closed() -> grpc.aio.AioRpcError:
 
 
 class _ServerCall:
-    """The node's end of one call, and the context that its service sees. `response` takes bytes, then the call's end."""
+    """The server side of one call, which is also the ServicerContext that the service receives.
 
-    def __init__(self, metadata: Metadata, timeout_s: float | None, response: Callable[[object], None]) -> None:
+    `respond` is called with each serialized response, and finally with END_OF_STREAM or an error.
+    """
+
+    def __init__(self, metadata: Metadata, timeout_s: float | None, respond: Callable[[object], None]) -> None:
         self.requests: asyncio.Queue[Any] = asyncio.Queue()
         self._metadata = metadata
         self._deadline_s = None if timeout_s is None else time.monotonic() + timeout_s
-        self._respond = response
+        self._respond = respond
         self._end: object = _closed()
 
     async def serve(self, node: LocalNode, method: str) -> None:
@@ -63,7 +66,7 @@ class _ServerCall:
         raise grpc.aio.AbortError
 
     async def send_initial_metadata(self, _metadata: Metadata) -> None:
-        """No client reads it."""
+        """Does nothing, because no client reads initial metadata."""
 
     def time_remaining(self) -> float | None:
         return None if self._deadline_s is None else max(0.0, self._deadline_s - time.monotonic())
@@ -79,7 +82,7 @@ class _ServerCall:
 
 
 class _Call:
-    """The client's end of one call of any kind."""
+    """The client side of one unary or streaming call."""
 
     def __init__(
         self, node: LocalNode, method: str, deserialize: Deserialize, metadata: Metadata, timeout_s: float | None
@@ -102,7 +105,7 @@ class _Call:
         self.send(END_OF_STREAM)
 
     async def wait_for_connection(self) -> None:
-        """The node is always there."""
+        """Returns at once, because there is no connection to wait for."""
 
     async def read(self) -> Any:
         response = await self._responses.get()
@@ -119,13 +122,13 @@ class _Call:
 
     def _on_node(self, call: Callable[..., object], *arguments: object) -> None:
         try:
-            # A real node sees none of its caller's context variables either.
+            # The context is empty, because a real node cannot see its caller's context variables either.
             self._node.loop.call_soon_threadsafe(call, *arguments, context=contextvars.Context())
         except RuntimeError:
             self._responses.put_nowait(_closed())
 
     def _respond(self, response: object) -> None:
-        # Nobody waits for the answer if the client's event loop has ended.
+        # If the client's event loop has closed, nobody is waiting for the response.
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._responses.put_nowait, response)
 
@@ -165,14 +168,17 @@ class LocalChannel:
     def stream_stream(
         self, method: str, *, response_deserializer: Deserialize, **_options: object
     ) -> Callable[..., _Call]:
-        """Workers write serialized messages."""
+        """Returns a callable that opens a stream.
+
+        It needs no request serializer, because workers write serialized messages.
+        """
         return lambda _requests, metadata=(): _Call(self._node, method, response_deserializer, metadata, None)
 
     def get_state(self) -> grpc.ChannelConnectivity:
         return grpc.ChannelConnectivity.READY
 
     async def close(self, _grace_s: float | None = None) -> None:
-        """A channel holds nothing."""
+        """Does nothing, because the channel has no resources."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,4 +1,4 @@
-"""LocalCluster: the calls with which a test looks at jobs, runs handlers and moves the clock."""
+"""LocalCluster, the API with which a test inspects jobs, runs handlers and advances the clock."""
 
 import asyncio
 import contextvars
@@ -28,14 +28,15 @@ from raftsched.testing.work_loop import WorkLoop
 from raftsched.testing.worker_session import EPOCH
 
 T = TypeVar("T")
-# A span, in seconds or as a timedelta, or the time at its end.
+# Either a duration, in seconds or as a timedelta, or an absolute end time.
 Until = timedelta | float | datetime
 
 _MS = timedelta(milliseconds=1)
 _LATEST = datetime(9000, 1, 1, tzinfo=UTC)
-# The node's thread answers nothing while it applies a large batch, or while a debugger holds it.
+# The timeout is long because the node's thread does not respond while it applies a large batch, or is paused in a
+# debugger.
 _NODE_TIMEOUT_S = 3_600.0
-# A test that waits for a job which nobody runs should fail, and not hang.
+# The client's timeout for waiting on a job. A test that waits for a job which nothing runs should fail, not hang.
 LONGEST_WAIT_S = 10.0
 _WAIT_ADVICE = "A LocalCluster runs handlers only within run_one, run_until_idle and advance."
 
@@ -47,14 +48,14 @@ class LocalCluster:
             sign_up("ada@example.com")
             assert [ran.handler for ran in cluster.run_until_idle()] == ["welcome"]
 
-    While it is open, every client of the process talks to it, whatever its addresses. Its clock stands still, and
-    handlers run only within `run_one`, `run_until_idle` and `advance`, one at a time, in the calling thread.
+    While it is open, every client in the process connects to it, whatever addresses the client has. Its clock is
+    frozen. Handlers run only within `run_one`, `run_until_idle` and `advance`, one at a time, in the calling thread.
 
     Args:
         workers: The workers whose handlers run; see `add_worker`.
         now: The time at which the clock starts. Default: this machine's time.
-        raise_errors: Whether a failed attempt ends the call that ran it, which then raises the handler's error. The
-            cluster hears of the failure in any case. The attribute may be changed later.
+        raise_errors: If true, a failed attempt stops the call that ran it, and that call raises the handler's error.
+            The failure is reported to the cluster in either case. The attribute may be changed later.
 
     Raises InvalidField, and RuntimeError while another LocalCluster is open.
     """
@@ -75,7 +76,7 @@ class LocalCluster:
             stack.callback(lambda: self._on_node(_stop_node(self._node)))
             channel = cast("grpc.aio.Channel", LocalChannel(self._node))
             stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE)))
-            # The event loop for the asynchronous handlers of a blocking test. It is made when one runs.
+            # The event loop for the asynchronous handlers of a blocking test. It is created on first use.
             self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
             stack.callback(self._runner.close)
             self.client = stack.enter_context(SyncClient([ADDRESS]))
@@ -90,7 +91,7 @@ class LocalCluster:
         self.close()
 
     def close(self) -> None:
-        """Deletes the cluster, and lets clients go to their own addresses again. Harmless when repeated."""
+        """Deletes the cluster, and lets clients connect to their configured addresses again. Safe to repeat."""
         self._is_closed = True
         self._opened.close()
 
@@ -114,7 +115,7 @@ class LocalCluster:
             self._workers.append(worker)
 
     def jobs(self, handler: str | Task[..., Any] = "") -> list[Job]:
-        """The jobs of all namespaces, or those of one handler, the oldest first. Finished jobs are among them."""
+        """Returns the jobs of all namespaces, or those of one handler, oldest first. Finished jobs are included."""
         name = handler.name if isinstance(handler, Task) else handler
         try:
             return [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
@@ -122,20 +123,23 @@ class LocalCluster:
             return []
 
     def sent(self, task: Task[..., Any]) -> list[dict[str, Any]]:
-        """The arguments of each job that was sent for the task, by their parameters' names. Schedules are left out."""
+        """Returns the arguments of each job that was sent for the task, by parameter name.
+
+        Recurring jobs are omitted.
+        """
         require(task, Task, "task")
         return [task.arguments(job.payload) for job in self.jobs(task) if job.cron is None and job.every is None]
 
     def run_one(self) -> Ran | None:
-        """Runs the attempt that the cluster leases next; None if no execution is ready."""
+        """Runs and returns the attempt that the cluster leases next; None if no execution is ready."""
         return next(iter(self._work(0, only_one=True)), None)
 
     def run_until_idle(self) -> list[Ran]:
-        """Runs all executions that are ready, and those that they make ready. The clock does not move."""
+        """Runs all ready executions, including those that become ready meanwhile. The clock does not move."""
         return self._work(0)
 
     def advance(self, until: Until) -> list[Ran]:
-        """Moves the clock by a span or to a time, and runs each execution on the way at its own time."""
+        """Advances the clock by a duration or to a time, and runs each execution on the way when it is due."""
         return self._work(until)
 
     async def arun_one(self) -> Ran | None:
@@ -174,13 +178,14 @@ class LocalCluster:
         __tracebackhide__ = True
         with self._work_loop(until, only_one) as work_loop:
             async with await self._run_start_hooks():
-                # The event loop waits for the node, which needs nothing from it. Only handlers can be cancelled so.
+                # This blocks the test's event loop, which is safe because the node does not need it. As a result, a
+                # cancellation can arrive only while a handler runs.
                 while call := self._on_node(work_loop.next_call()):
                     await call.amake()
         return self._raise_if_failed(work_loop.ran)
 
     async def _run_start_hooks(self) -> AsyncExitStack:
-        """Closing the answer runs the stop hooks."""
+        """Runs the workers' start hooks. Closing the returned stack runs the stop hooks."""
         async with AsyncExitStack() as stack:
             for worker in self._workers:
                 await stack.enter_async_context(worker._hooks.running())
@@ -207,14 +212,17 @@ class LocalCluster:
         __tracebackhide__ = True
         if ran and (last := ran[-1]).error is not None and self._must_raise(last):
             last.error.add_note(
-                f"Attempt {last.attempt} of {last.handler!r} failed so at {last.time.isoformat()}."
-                " With `raise_errors = False` the LocalCluster goes on after a failure."
+                f"Attempt {last.attempt} of {last.handler!r} failed with this error at {last.time.isoformat()}."
+                " With `raise_errors = False` the LocalCluster continues after a failure."
             )
             raise last.error
         return ran
 
     def _must_raise(self, ran: Ran) -> bool:
-        """Ctrl-C and the test runner's own signals, such as a time limit, always get through."""
+        """Whether the attempt's error is raised in the test.
+
+        Ctrl-C and the test runner's own exceptions, such as a timeout, always are.
+        """
         return ran.error is not None and (self.raise_errors or not isinstance(ran.error, Exception | SystemExit))
 
     def _check_idle(self) -> None:
@@ -236,7 +244,10 @@ class LocalCluster:
         return end_ms
 
     def _on_node(self, work: Coroutine[Any, Any, T]) -> T:
-        """Waits for the node's thread. Handlers get none of the test's context variables, as on a real worker."""
+        """Runs a coroutine on the node's thread, and waits for its result.
+
+        The context is empty, so handlers get none of the test's context variables, as on a real worker.
+        """
         return contextvars.Context().run(self._thread.submit, work).result(_NODE_TIMEOUT_S)
 
 
@@ -260,7 +271,7 @@ async def _jump(node: LocalNode, time_ms: int) -> None:
 
 async def _stop_node(node: LocalNode) -> None:
     await _end_other_tasks()
-    # Searches in threads must not read a store that is closed.
+    # Queries that still run in threads must finish before the store is closed.
     await node.loop.shutdown_default_executor()
     node.core.close()
 

@@ -1,4 +1,8 @@
-"""A cluster of one node without a port: the real core and services on one event loop, by a clock that stands still."""
+"""The single node behind LocalCluster: the real core and gRPC services on one event loop, with a frozen clock.
+
+The core is the part of a node that runs Raft and the state machine, in iterations called rounds. It normally has its
+own thread. Here it runs on the event loop, and the node opens no port.
+"""
 
 import asyncio
 import contextvars
@@ -31,7 +35,7 @@ from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2, worker_pb2_grpc
 
-# Nothing listens there: a member needs an address.
+# Every member needs an address, but nothing listens on this one.
 ADDRESS = "in-process:1"
 _MAP_BYTES = 1 << 34
 _ROUND_S = 0.001
@@ -39,7 +43,10 @@ _ROUND_S = 0.001
 
 @dataclass(slots=True)
 class _Clock:
-    """The time of day is the test's. The monotonic time also passes whenever the engine waits for a timer."""
+    """A fake clock. Only the test sets the wall time.
+
+    The monotonic time also advances whenever the engine waits for a timer.
+    """
 
     now_ms: int
     monotonic_s: float = 0.0
@@ -52,33 +59,34 @@ class _Clock:
 
 
 class _NoPeers(PeerTransport):
-    """The core's network, with nobody on it."""
+    """A Raft transport without peers."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
         super().__init__()
         self.wake = wake
 
     def wait(self, _timeout_s: float) -> None:
-        """Nothing can arrive."""
+        """Returns at once, because no message can arrive."""
 
 
 class _ThrowawayEngine(Engine):
-    """Never waits for the disk: its data ends with the test."""
+    """An engine that never syncs to disk, because its data is deleted after the test."""
 
     _store_type = staticmethod(partial(Store, map_size=_MAP_BYTES, durable=False))
     _log_type = staticmethod(partial(RaftLog, map_size=_MAP_BYTES, durable=False))
 
 
 class _SteppedCore(Core):
-    """The core without a thread of its own: its rounds run on the event loop, until nothing is left to do."""
+    """A core without its own thread. Its rounds run on the event loop, until nothing is left to do."""
 
     def __init__(self, config: NodeConfig, clock: _Clock, loop_side: LoopCallbacks) -> None:
         peers = _NoPeers(self._wake)
         super().__init__(config, cast("TcpPeers", peers), asyncio.get_running_loop(), loop_side)
         self._clock = clock
-        # Whether calls wait for the next rounds.
+        # True while rounds are scheduled or running.
         self.is_busy = False
-        # Set while only a shift's own messages come. The shift settles the core when it needs to.
+        # True while a WorkerSession is exchanging its own messages. A wake-up then skips the engine's deferred work,
+        # and the session calls `quiesce` when it needs that work done.
         self.skips_deferred_work = False
         environment = EngineEnvironment(
             clock=clock,
@@ -89,11 +97,13 @@ class _SteppedCore(Core):
             listener=self,
         )
         self._take_engine(_ThrowawayEngine(config, environment))
-        # The spare view serves only while a core's thread hangs.
+        # This disables the periodic status snapshot, which is needed only when a core's thread hangs.
         self._view_s = math.inf
 
     def quiesce(self) -> None:
-        """Does all that is due at this time of day, also the work that the engine has put off for a moment."""
+        """Does all work that is due at the current wall time, including work that the engine has deferred
+        by a timer.
+        """
         self.is_busy = True
         self.do_due_work()
         applied_index = -1
@@ -124,7 +134,8 @@ class _SteppedCore(Core):
     def _wake(self) -> None:
         if not self.is_busy:
             self.is_busy = True
-            # The node's log lines are not the output of the handler that made the call.
+            # The context is empty, so that the node's log lines are not captured as output of the handler that made the
+            # call.
             self._loop.call_soon(self._on_wakeup, context=contextvars.Context())
 
     def _flush_to_loop(self) -> None:
@@ -134,7 +145,10 @@ class _SteppedCore(Core):
 
 
 class LocalNode:
-    """Made, used and closed on one event loop. It leads and serves as soon as it is made."""
+    """A one-node cluster that is created, used and closed on one event loop.
+
+    It is the leader as soon as it is created.
+    """
 
     def __init__(self, directory: Path, now_ms: int) -> None:
         config = NodeConfig(node_id=1, data_dir=directory, listen=ADDRESS, peers={1: ADDRESS}, verify_every_ms=0)
@@ -155,26 +169,29 @@ class LocalNode:
 
     @property
     def now_ms(self) -> int:
-        """The time of day. Any thread."""
+        """The wall time. Any thread may read it."""
         return self._clock.now_ms
 
     def move_to(self, time_ms: int) -> None:
-        """Sets the clock forward in one step, and fires all that is due then. The core must be settled afterwards."""
+        """Sets the clock forward in one step, and fires all that is due then. Call `core.quiesce` afterwards."""
         self._clock.monotonic_s += (time_ms - self._clock.now_ms) / 1000
         self._clock.now_ms = time_ms
         self.core.do_due_work()
 
     def next_event_ms(self) -> int:
-        """The next time at which something fires or expires. A day ahead at most, so that ticks are planned in time."""
+        """Returns the next time at which something fires or expires.
+
+        It is at most a day ahead, so that the leader computes further cron ticks in time.
+        """
         machine = self.core.machine
         times_ms = (machine.next_due_ms(range(keys.SHARDS)), machine.next_deadline_ms(), self.now_ms + DAY_MS)
         return min(time_ms for time_ms in times_ms if time_ms is not None and time_ms > self.now_ms)
 
     def open_stream(self) -> WorkerStream:
-        """The node's side of a new worker's stream."""
+        """Returns the node's side of a new worker stream."""
         return WorkerStream(self.core, self._hub, self._settings)
 
-    # Calls from the core.
+    # The core calls the methods below.
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         self._hub.lease_ended(ended)
@@ -189,7 +206,7 @@ class LocalNode:
         return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def health_changed(self) -> None:
-        """Nobody watches this node's health."""
+        """Does nothing, because nothing monitors this node's health."""
 
     def core_stopped(self, error: BaseException | None) -> None:
-        """Only a core with a thread of its own stops by itself."""
+        """Does nothing, because only a core with its own thread stops by itself."""

@@ -1,4 +1,4 @@
-"""Lets workers take turns until none has work, and moves the clock from one event to the next."""
+"""Runs a LocalCluster's workers round-robin until none has work, and advances the clock from one event to the next."""
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
@@ -11,14 +11,18 @@ from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.node import ADDRESS, LocalNode
 from raftsched.testing.worker_session import WorkerSession, has_ready
 
-# So many attempts at one time of day are taken for handlers that send jobs to each other without end.
+# This many attempts without the clock moving indicate handlers that send jobs to each other endlessly.
 MAX_ATTEMPTS_PER_INSTANT = 20_000
-# A node ends a stream that sends too fast. An attempt takes two messages, and sometimes a few more.
+# A node ends a stream that sends too many messages per second, so a session is replaced after this many attempts. An
+# attempt takes two messages, and sometimes a few more.
 _MAX_ATTEMPTS_PER_SESSION = MAX_MESSAGES_PER_S // 8
 
 
 class WorkLoop:
-    """One stretch of work, on the node's event loop. It ends at `until_ms`, or after an attempt that `is_last`."""
+    """The work of one `run_one`, `run_until_idle` or `advance`, on the node's event loop.
+
+    It ends when the workers are idle at `until_ms`, or after an attempt for which `is_last` returns True.
+    """
 
     def __init__(
         self, node: LocalNode, workers: Sequence[Worker], *, until_ms: int, is_last: Callable[[Ran], bool]
@@ -33,7 +37,10 @@ class WorkLoop:
         self._calls = self._until_the_end()
 
     async def next_call(self) -> HandlerCall | None:
-        """Reports the previous call, which the test has made by now. Returns the next one, or None at the end."""
+        """Reports the outcome of the previous call, which the test has made by now.
+
+        Returns the next call, or None at the end.
+        """
         return await anext(self._calls, None)
 
     async def close(self) -> None:
@@ -50,7 +57,8 @@ class WorkLoop:
                     return
                 refills_ms = (time_ms for time_ms in self._refills_ms if time_ms > node.now_ms)
                 node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
-                # A shift settles the core before it gives up, in time for every worker that has one.
+                # A session quiesces the core itself before it concludes that there is no work. But only a worker with
+                # ready executions gets a session, so the core is quiesced here for the others.
                 if not all(has_ready(node, worker) for worker in self._workers):
                     node.core.quiesce()
         finally:

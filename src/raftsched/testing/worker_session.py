@@ -1,7 +1,7 @@
-"""A worker's session at one time of day: the real session, runners and outbox, wired straight to the node's stream.
+"""Connects a worker to the local node while the clock is frozen, using the SDK's real session, runners and ack buffer.
 
-It takes the place of the worker's link, whose heartbeats and credit go by the machine's clock. It leases one execution
-at a time, so the order of attempts is the cluster's order.
+It replaces `client/worker/link.py`, whose heartbeats and credit depend on the machine's clock. It leases one execution
+at a time, so attempts run in exactly the cluster's order.
 """
 
 import asyncio
@@ -30,12 +30,18 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def has_ready(node: LocalNode, worker: Worker) -> bool:
-    """Whether executions wait in the worker's queues. It may lack their handlers, or a limit may hold them back."""
+    """Whether the worker's queues have ready executions.
+
+    They may still be throttled, or need handlers that it lacks.
+    """
     return any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
 
 
 class _Relayed(HandlerRegistry):
-    """A worker's handlers as the runners see them: each hands its call to the shift, and awaits the outcome."""
+    """Wraps a worker's handlers for the runners.
+
+    Each wrapper passes its call to the WorkerSession, and awaits the outcome.
+    """
 
     def __init__(self, handlers: HandlerRegistry, session: "WorkerSession") -> None:
         super().__init__()
@@ -50,7 +56,10 @@ class _Relayed(HandlerRegistry):
 
 
 class WorkerSession:
-    """Lives on the node's event loop. Call `open`, then `lease` and `finish` in turn, then `close`."""
+    """One session of a worker, on the node's event loop.
+
+    Call `open`, then `lease` and `finish` alternately, then `close`.
+    """
 
     def __init__(self, node: LocalNode, worker: Worker, calls: HandlerCalls) -> None:
         self._node = node
@@ -64,7 +73,7 @@ class WorkerSession:
         self._wants_lease = False
         self._call: HandlerCall | None = None
         self._made = asyncio.Event()
-        # The report of the latest attempt.
+        # The result or failure that was reported for the latest attempt.
         self._result = b""
         self._failure: worker_pb2.Failure | None = None
 
@@ -89,7 +98,7 @@ class WorkerSession:
         self._forwarders = asyncio.create_task(self._forward_to_node()), asyncio.create_task(self._forward_to_worker())
 
     async def lease(self) -> HandlerCall | None:
-        """Begins the next attempt; None if the node has none for this worker."""
+        """Leases the next execution and returns its pending call; None if the node has nothing for this worker."""
         core = self._node.core
         if not has_ready(self._node, self._worker):
             return None
@@ -99,13 +108,13 @@ class WorkerSession:
         if self._call is None:
             core.quiesce()
             await self._until_quiet()
-        # The handler's own calls must find all that has happened so far.
+        # The commit makes all changes so far visible to the handler's own API calls.
         core.machine.commit()
         self._wants_lease, core.skips_deferred_work = False, self._call is None
         return self._call
 
     async def finish(self, call: HandlerCall) -> Ran:
-        """Reports the outcome of the call, and waits until the node has drawn all consequences."""
+        """Reports the outcome of the call, and waits until the node has processed it."""
         self._node.core.skips_deferred_work = True
         self._made.set()
         await self._pool.wait_idle()
@@ -130,7 +139,7 @@ class WorkerSession:
         )
 
     def refills_ms(self) -> list[int]:
-        """The times at which rates let this worker's next executions through."""
+        """Returns the times at which rate limits will next allow a lease for this worker."""
         machine = self._node.core.machine
         handlers = machine.handlers_of(self._session.id)
         return [time_ms for queue in self._worker.queues if (time_ms := machine.refill_ms(queue, handlers))]
@@ -146,11 +155,11 @@ class WorkerSession:
             self._session.ack_buffer.close()
             self._node.core.skips_deferred_work = False
             await self._pool.close()
-            # Closing the stream has woken the core, which settles in the loop's next turn.
+            # Closing the stream has woken the core, which runs in the event loop's next iteration.
             await asyncio.sleep(0)
 
     async def _until_quiet(self) -> None:
-        """Returns once no message is under way, and the runner has come to its handler or has ended."""
+        """Returns once no message is in flight, and the runner has either reached its handler or finished."""
         while True:
             await asyncio.sleep(0)
             for forwarder in self._forwarders:
@@ -185,10 +194,10 @@ class WorkerSession:
         if self._wants_lease:
             self._session.take(batch)
         else:
-            # Another thread has sent a job just as the shift ends.
+            # Another thread has sent a job just as the session ends, so the unwanted lease is released.
             self._session.release(batch.token, batch.execution_ids)
 
-    # Calls from the session and the runners.
+    # The SDK's session and the runners call the methods below.
 
     async def relay(self, handler: Handler, context: Context, _payload: bytes) -> object:
         self._call = HandlerCall(handler, context)
@@ -215,7 +224,7 @@ class WorkerSession:
         self._session.report_started(running)
 
     def check_suspend(self) -> None:
-        """The session cannot expire while the cluster's clock stands still."""
+        """Does nothing, because the session cannot expire while the cluster's clock is frozen."""
 
     def all_stuck(self, handlers: str) -> None:
-        """The stuck handler holds the test's own thread, where a debugger or a time limit finds it."""
+        """Does nothing. A stuck handler blocks the test's own thread, where a debugger or a test timeout finds it."""

@@ -1,4 +1,4 @@
-"""The fixture, the manual's examples and Django's TestCase, each in a project and a process of its own."""
+"""The fixture, the manual's examples and Django's TestCase, each in a separate project and process."""
 
 import re
 import sys

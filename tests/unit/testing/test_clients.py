@@ -1,4 +1,4 @@
-"""The clients and workers that an application makes itself all reach the open LocalCluster, and no other."""
+"""All clients and workers that an application creates connect to the open LocalCluster, and to nothing else."""
 
 import asyncio
 import os

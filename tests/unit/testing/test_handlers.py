@@ -228,7 +228,7 @@ def test_jobs_that_send_themselves_without_end_are_stopped(
         again.send()
 
     monkeypatch.setattr(work_loop, "MAX_ATTEMPTS_PER_INSTANT", 6)
-    monkeypatch.setattr(work_loop, "_MOST_IN_A_SHIFT", 3)
+    monkeypatch.setattr(work_loop, "_MAX_ATTEMPTS_PER_SESSION", 3)
     cluster.add_worker(app)
     again.send()
     with pytest.raises(RuntimeError, match="not idle after 6 attempts"):
