@@ -9,21 +9,22 @@ BY = ("id", "name")
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The things that a word could mean."""
+    """The jobs or workflows that a word of digits could refer to."""
 
     # "job" or "workflow".
     kind: str
     word: str
     number: int
-    # The namespace of the thing whose id is `number`; None if there is no such thing.
+    # The namespace of the job or workflow whose id is `number`; None if there is none.
     namespace_of_id: str | None
-    # The id of the thing whose name is `word`, in the call's namespace or else in "default"; 0 if there is none.
+    # The id of the job or workflow named `word`, in the call's namespace or else in "default"; 0 if there is none.
     id_of_name: int
 
     def means_name(self, namespace: str, option: str) -> bool:
-        """`namespace` is "" unless the call states it. `option` starts the caller's way to choose, such as "--by ".
+        """Whether the word is a name rather than an id.
 
-        Raises InvalidField if the word could mean two things, or only a thing of another namespace.
+        `namespace` is "" unless the call specifies one. `option` is the prefix of the option that the error suggests,
+        such as "--by ". Raises InvalidField if the word is ambiguous, or is only an id in another namespace.
         """
         if self.id_of_name not in (0, self.number):
             if namespace and self.namespace_of_id != namespace:

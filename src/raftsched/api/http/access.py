@@ -1,4 +1,7 @@
-"""Gives the guard the credentials of an HTTP request: its token, or the person that a trusted proxy names."""
+"""Extracts the credentials of an HTTP request, and passes them to the guard in `api/access/`, which checks roles.
+
+The credentials are a bearer token, or the user name that a trusted proxy sends in a header.
+"""
 
 from typing import cast
 
@@ -15,13 +18,14 @@ from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ROLE_OPERATOR
 
 
 class Access:
-    """One per server."""
+    """Authenticates and authorizes the requests of one HTTP server."""
 
     def __init__(self, guard: Guard, config: NodeConfig) -> None:
         self._guard = guard
         self._auth = config.auth
         self._tokens = node_tokens({HTTP_WRITE: config.http.write_token, HTTP_READ: config.http.read_token})
-        # The port must not become a way around client certificates.
+        # If gRPC requires client certificates, the HTTP port must not become a way around them. So it requires a role
+        # too.
         self._protects_mutual_tls = config.tls is not None and not self._tokens and not config.http.insecure
 
     def context_of(self, request: web.Request) -> CallContext:
@@ -32,7 +36,10 @@ class Access:
         return context
 
     async def preview(self, method: str, request: web.Request) -> Call:
-        """Refuses a caller whose role does not allow the method. Raises RaftschedError."""
+        """Checks that the caller's role allows the method, without counting a call against its quota.
+
+        Raises RaftschedError.
+        """
         try:
             return await self._guard.preview(method, cast("RpcContext", self.context_of(request)))
         except Unauthenticated:
@@ -42,12 +49,18 @@ class Access:
         raise PermissionDenied(detail + "see docs/operating/access.md.")
 
     async def admit(self, method: str, request: web.Request) -> Call:
-        """Checks and counts a call that no gRPC service serves. Raises RaftschedError."""
+        """Authorizes a call that no gRPC service serves, and counts it against the caller's quota.
+
+        Raises RaftschedError.
+        """
         await self.preview(method, request)
         return await self._guard.admit(method, cast("RpcContext", self.context_of(request)))
 
     def _person(self, request: web.Request) -> str:
-        """A second header means that the proxy has added its own to the caller's, so neither is believed."""
+        """Returns the user name that a trusted proxy has sent, or "".
+
+        Two such headers mean that the caller sent one and the proxy appended another, so neither is trusted.
+        """
         if not self._auth.user_header or not self._auth.trusts(request.remote or ""):
             return ""
         names = request.headers.getall(self._auth.user_header, [])
@@ -55,6 +68,6 @@ class Access:
 
 
 def summary_of(call: Call) -> dict[str, object]:
-    """The answer of /api/access. WhoAmI tells more."""
+    """Returns the response of /api/access, which is a simplified form of WhoAmI."""
     may_change = call.binding is None or has_role(call.binding, ROLE_OPERATOR)
     return {"role": "write" if may_change else "read", "tokens": call.mode == ACCESS_MODE_ENFORCE}

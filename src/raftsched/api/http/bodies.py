@@ -1,4 +1,4 @@
-"""Receives the bodies of requests within bounds of size, time and memory."""
+"""Receives request bodies within bounds on size, time and total memory."""
 
 import asyncio
 import codecs
@@ -14,30 +14,34 @@ from raftsched.api.http.problems import Problem, problem_of_error
 from raftsched.model.content_types import is_json
 from raftsched.model.errors import TooManyRequests
 
-# Room for the largest payload with every character escaped, and for the largest batch in base64.
+# These sizes fit the largest payload with every character escaped, and the largest batch in base64.
 MAX_BYTES = 2 << 20
 MAX_BATCH_BYTES = 32 << 20
-# A parsed value takes up to a hundred bytes, however short its text is.
+# Values are bounded too, because a parsed JSON value takes up to a hundred bytes however short its text is.
 MAX_VALUES = 1_000_000
-# All bodies together. Small bodies are always taken, since the number of connections bounds them.
+# The bound on all buffered bodies together. Small bodies are always accepted, since the number of connections bounds
+# them.
 MAX_BUFFERED_BYTES = 64 << 20
 SMALL_BYTES = 16 << 10
-# A body may pause for this long, and must otherwise keep up this rate.
+# A body may stall for this long, and must otherwise arrive at the minimum rate.
 STALL_TIMEOUT_S = 10.0
 MIN_BYTES_PER_S = 10_000
-# `curl -d` sends this type unless told otherwise. Forms of other sites are refused by their origin.
+# `curl -d` sends this type by default. Accepting it is safe, because forms on other sites are refused by their origin.
 _CURL_DEFAULT = "application/x-www-form-urlencoded"
 
 
 class Bodies:
-    """One per server."""
+    """Tracks the memory that the request bodies of one server occupy."""
 
     def __init__(self) -> None:
         self._buffered_bytes = 0
 
     @asynccontextmanager
     async def receive(self, request: web.Request, max_bytes: int) -> AsyncIterator[bytes]:
-        """Yields the body, which counts as held until the block ends. Raises Problem."""
+        """Yields the body, which counts against MAX_BUFFERED_BYTES until the `async with` block ends.
+
+        Raises Problem.
+        """
         if request.body_exists:
             _check_headers(request)
             _check_size(request.content_length or 0, max_bytes)
@@ -51,7 +55,9 @@ class Bodies:
                 self._buffered_bytes += len(piece)
                 _check_size(size, max_bytes)
                 if size > SMALL_BYTES and self._buffered_bytes > MAX_BUFFERED_BYTES:
-                    raise problem_of_error(TooManyRequests("This node holds too many large requests; try again."))
+                    raise problem_of_error(
+                        TooManyRequests("This node is buffering too many large requests; try again.")
+                    )
                 received += piece
             body = bytes(received)
             received.clear()
@@ -62,7 +68,7 @@ class Bodies:
 
 
 def parse_body(body: bytes) -> Any:
-    """An empty body stands for an empty object. Raises Problem."""
+    """Parses a JSON body. An empty body counts as an empty object. Raises Problem."""
     if len(body) > MAX_VALUES and json_text.has_more_values(body, MAX_VALUES):
         raise Problem("BODY_TOO_LARGE", f"The body has more than {MAX_VALUES:,} values; send it in parts.")
     try:
@@ -76,7 +82,7 @@ async def _next_piece(request: web.Request, deadline_s: float) -> bytes:
         async with asyncio.timeout_at(deadline_s):
             return await request.content.readany()
     except TimeoutError:
-        # A broken body ends its connection after the answer.
+        # Setting an exception on the body makes the connection close after the response.
         request.content.set_exception(web.RequestPayloadError())
         raise Problem("BODY_TOO_SLOW", "The rest of the body did not arrive in time; nothing was changed.") from None
     except (web.RequestPayloadError, HttpProcessingError, ConnectionError):

@@ -1,7 +1,7 @@
-"""Joins the dashboard's ES modules into one, because some 90 requests to a busy node would delay the first view.
+"""Bundles the dashboard's ES modules into one file, because some 90 requests to a busy node would delay the page.
 
-Each module becomes a function that returns its exports. This is right for named imports without cycles, and for
-exported constants, functions and classes. Any other form is refused.
+Each module becomes a function that returns its exports. This works for named imports without cycles, and for exported
+constants, functions and classes. Any other form is refused.
 """
 
 import posixpath
@@ -15,7 +15,10 @@ _OTHER_FORM = re.compile(r"^(import|export)\b.*", re.MULTILINE)
 
 
 def join_modules(sources: Mapping[str, str]) -> str:
-    """`sources` has the text of each path. Raises ValueError for a cycle, or for a form that cannot be joined."""
+    """Returns the bundle of `sources`, which maps paths to source text.
+
+    Raises ValueError for an import cycle or an unsupported form.
+    """
     imports = {path: [_target(path, line) for line in _IMPORT.finditer(text)] for path, text in sources.items()}
     parts = (_as_function(path, sources[path]) for path in TopologicalSorter(imports).static_order())
     return "\n".join(["const $modules = {};", *parts])

@@ -1,4 +1,4 @@
-"""Calls the node's gRPC services from inside its process, through the interceptor that gRPC calls pass."""
+"""Calls the node's gRPC services in-process, through the same interceptor as calls from the network."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -27,19 +27,20 @@ class CallContext:
 
     address: str
     metadata: Metadata = field(repr=False)
-    # The name that a trusted proxy has sent; empty without one.
+    # The user name that a trusted proxy has sent; empty if there is none.
     person: str = ""
-    # The grants of the port's token files by their hashes, and whether the port demands a role in every mode.
+    # `port_tokens` maps the hashes of the HTTP port's own tokens to their grants. With `demands_role`, the caller needs
+    # a role even if the cluster does not enforce access control.
     port_tokens: Mapping[bytes, Grant] = field(default_factory=dict, repr=False)
     demands_role: bool = False
-    # Takes each answer of a stream.
+    # Receives each message of a streaming response.
     receiver: Callable[[Any], Awaitable[None]] | None = None
 
     def peer(self) -> str:
         return self.address
 
     def time_remaining(self) -> None:
-        """HTTP has no deadlines, so the services' own bounds apply."""
+        """Returns None: HTTP has no deadlines, so the services' default timeouts apply."""
 
     def invocation_metadata(self) -> Metadata:
         return self.metadata
@@ -48,7 +49,7 @@ class CallContext:
         return {PERSON_PROPERTY: [self.person.encode(errors="surrogateescape")]}
 
     async def send_initial_metadata(self, _metadata: Metadata) -> None:
-        """The headers wait for the first answer, so that a refusal before it still gets its status."""
+        """Does nothing. Headers are sent with the first message, so that an earlier error still gets its status."""
 
     async def write(self, response: object) -> None:
         assert self.receiver is not None
@@ -59,7 +60,7 @@ class CallContext:
 
 
 def context_of(request: web.Request) -> CallContext:
-    """Passes on the caller's token and stated name, and the trace that the request belongs to."""
+    """Builds a context with the request's token, stated caller name and trace headers as gRPC metadata."""
     metadata = [(key, text) for key in _PASSED_ON if (text := request.headers.get(key)) and text.isascii()]
     if name := request.headers.get(CALLER_KEY):
         metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
@@ -67,7 +68,7 @@ def context_of(request: web.Request) -> CallContext:
 
 
 class LocalCalls:
-    """The services of a server, for the HTTP port."""
+    """Dispatches the HTTP port's calls to the gRPC services of a server."""
 
     def __init__(self, server: ApiServer) -> None:
         self._handlers = LocalHandlers(server.interceptor)
@@ -75,9 +76,9 @@ class LocalCalls:
             self._handlers.add(service.add_to)
 
     async def call(self, method: MethodDescriptor, request: Message, context: CallContext) -> Any:
-        """Returns the answer, or writes the answers of a stream to the context. Raises Problem."""
+        """Returns the response, or writes the messages of a streaming response to the context. Raises Problem."""
         handler: Any = await self._handlers.find(grpc_path(method), context.metadata)
-        # The interceptor measures a request by its bytes.
+        # The request is serialized and parsed again, because the interceptor checks its size in the deserializer.
         admitted = handler.request_deserializer(request.SerializeToString())
         return await (handler.unary_unary or handler.unary_stream)(admitted, context)
 

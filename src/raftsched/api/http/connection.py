@@ -1,4 +1,7 @@
-"""One caller's connection. It adds bounds to aiohttp's, and answers even a request that is cut off or is not HTTP."""
+"""Extends aiohttp's connection handling with limits on idle, slow and excess connections.
+
+It also sends an error response to a request that is truncated or is not valid HTTP.
+"""
 
 import asyncio
 
@@ -7,19 +10,19 @@ from aiohttp.http import HttpProcessingError
 
 from raftsched.api.http.problems import Problem
 
-# Half of the usual 1,024 file descriptors: the store, peers and workers need the rest.
+# This is half of the usual 1,024 file descriptors, because the store, peers and workers need the rest.
 MAX_CONNECTIONS = 512
-# The wait for a request's headers. Load balancers keep idle connections for 60 s, and should be the first to close.
+# The timeout for a request's headers. Load balancers keep idle connections for 60 s, and should be the first to close.
 IDLE_S = 75.0
-# A caller that reads nothing of an answer for this long is dropped.
+# A client that reads nothing of a response for this long is disconnected.
 UNREAD_S = 60.0
-# A caller that has closed its sending side may still be reading, or may be gone.
+# A client that has closed its sending side may still be reading, or may be gone. It gets this long to read.
 HALF_CLOSED_S = 2.0
 _READ_BUFFER_BYTES = 1 << 16
 
 
 class Connection(web.RequestHandler):
-    """The server's middleware calls `begin` for each request."""
+    """One client connection. The server's middleware calls `begin` for each request."""
 
     def __init__(self, server: web.Server) -> None:
         super().__init__(
@@ -51,7 +54,7 @@ class Connection(web.RequestHandler):
         super().connection_made(transport)
         connections = [one for one in self._server.connections if isinstance(one, Connection) and one.connected]
         if len(connections) > MAX_CONNECTIONS:
-            # The oldest connection without a whole request makes room, so that idlers cannot lock out probes.
+            # The oldest connection without a complete request is evicted, so that idle clients cannot lock out probes.
             next(one for one in connections if one._body is None or not one._body.is_eof()).abort()
 
     def data_received(self, data: bytes) -> None:
@@ -59,7 +62,9 @@ class Connection(web.RequestHandler):
         super().data_received(data)
 
     def eof_received(self) -> bool:  # type: ignore[override]
-        """Returns True to keep the connection open for an answer, which asyncio cannot do with TLS."""
+        """Returns True to keep a half-closed connection open for a pending response. asyncio cannot do that
+        with TLS.
+        """
         if not self._has_pending_response or self.ssl_context is not None:
             return False
         self._half_closed = True

@@ -1,4 +1,4 @@
-"""Serves the dashboard's files from memory. They hold no data of the cluster, so they need no token."""
+"""Serves the dashboard's static files from memory. They contain no cluster data, so they need no token."""
 
 import hashlib
 import html
@@ -21,17 +21,21 @@ DIRECTORY = Path(__file__).parents[2] / "dashboard"
 # Later styles override earlier ones.
 _STYLES = ("theme", "shell", "content", "controls", "charts")
 _CONTENT_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
-# With trusted types and no policy, the browser refuses to turn any string into markup or code.
+# Requiring Trusted Types while allowing no such policy makes the browser refuse to turn any string into markup or code.
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src {sources}; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 )
-# A policy has no way to name an IPv6 address.
+# Matches the origins that a Content-Security-Policy can list. It has no syntax for IPv6 addresses.
 _SOURCE = re.compile(r"https?://[a-z0-9.-]+(:[0-9]+)?")
 
 
 class Dashboard:
-    """Reads the files at the node's start, so that a release installed meanwhile cannot mix with the running API."""
+    """The dashboard's routes.
+
+    The files are read when the node starts, so that installing another release later cannot mix its dashboard with the
+    running API.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core

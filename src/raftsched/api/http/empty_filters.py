@@ -1,4 +1,8 @@
-"""Keeps a call to its namespace and to its whole filter, where the request's message could not tell."""
+"""Rejects empty filter conditions and namespaces that would silently widen or redirect a call.
+
+Protobuf cannot distinguish an empty value from an absent one, so the gRPC services cannot make these checks. For
+example, a bulk action whose filter has `"queue": ""` would affect all queues.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,7 +17,7 @@ _NOT_ONE_OFFS = "false does not choose the one-off jobs; leave it out to take bo
 
 
 def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for a part of a bulk action's filter, or a namespace, that the message has lost."""
+    """Raises Problem for an empty namespace, or for a condition in a bulk action's filter that protobuf would drop."""
     refuse_empty_namespace(message, document)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return
@@ -33,7 +37,9 @@ def refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
 
 
 def refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
-    """Raises Problem where an empty namespace in the body or the URL would prune "default", or mean all namespaces."""
+    """Raises Problem for an empty namespace in a prune, where it means "default", or in a revoke, where it
+    means all.
+    """
     prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
     if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)

@@ -1,4 +1,4 @@
-"""The parts of the job routes that take a second call: names in paths, If-Match, and recent executions."""
+"""Implements the parts of the job routes that need a second RPC: name lookups, If-Match and recent executions."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -13,7 +13,7 @@ RECENT_EXECUTIONS = 10
 
 
 class JobCalls:
-    """Every method raises Problem."""
+    """The extra RPCs of one HTTP request about a job. Every method raises Problem."""
 
     def __init__(self, calls: LocalCalls, context: CallContext) -> None:
         self._calls = calls
@@ -30,10 +30,15 @@ class JobCalls:
             raise
 
     async def require_etag(self, message: Any, job_id: int, etags: Sequence[str]) -> None:
-        """An update checks the tag in the step that makes the change. Other calls have it checked just before."""
+        """Enforces If-Match: raises Problem unless the job's etag is among `etags`.
+
+        For an update, the etag is also put into the message, so that it is checked atomically with the change. Other
+        calls are checked only here, just before they run.
+        """
         is_update = isinstance(message, job_pb2.UpdateJobRequest)
         current = (await self._get(job_pb2.GetJobRequest(id=job_id, read=job_pb2.ReadOptions(linearizable=True)))).etag
-        # The service recognizes a repeated update, whose tag is out of date by its own doing.
+        # A repeated update has a stale etag, because its first copy changed the job. The service recognizes the repeat
+        # by its request id, so it is not refused here.
         may_be_repeat = is_update and message.request_id and etags[0].isalnum()
         if current not in etags and not may_be_repeat:
             raise problem_of_error(EtagMismatch())

@@ -1,4 +1,4 @@
-"""Spells the paths in `Location` and `Link` as the caller sees them, who may be on the far side of a proxy."""
+"""Builds the paths for `Location` and `Link` headers as the client sees them, also behind a reverse proxy."""
 
 from urllib.parse import quote
 
@@ -6,9 +6,9 @@ from aiohttp import web
 
 
 def external_path(request: web.Request, path: str) -> str:
-    """Puts the sub-paths of X-Forwarded-Prefix before the path. Each proxy of a chain may have added one."""
+    """Prepends the prefixes in X-Forwarded-Prefix to the path. Each proxy of a chain may have added one."""
     stated = "/".join(request.headers.getall("X-Forwarded-Prefix", ())).replace(",", "/")
-    # Without empty segments and backslashes, the result cannot name another host.
+    # Empty segments are dropped and backslashes are escaped, so that the result cannot point to another host.
     segments = filter(None, map(str.strip, stated.split("/")))
     return "".join("/" + quote(one, safe="%:@!$&'()*+=", errors="replace") for one in segments) + path
 

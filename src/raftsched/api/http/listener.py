@@ -1,4 +1,4 @@
-"""Opens the socket of the HTTP port. A node does that first, because it tells its peers the address."""
+"""Opens the HTTP port's listening socket. A node does this first, because it advertises the address to its peers."""
 
 import logging
 import socket
@@ -17,7 +17,9 @@ _LOOPBACK = "127.0.0.1"
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """`url` is where browsers reach the port, and `names` are the host names that it answers to."""
+    """An open socket. `url` is where browsers reach the port, and `names` are the accepted values of the
+    Host header.
+    """
 
     socket: socket.socket
     tls: ssl.SSLContext | None
@@ -26,7 +28,7 @@ class Listener:
 
 
 def open_listener(config: NodeConfig, tls: ssl.SSLContext | None = None) -> Listener | None:
-    """Returns None if the port is switched off. Raises OSError."""
+    """Opens the socket, or returns None if the HTTP port is disabled. Raises OSError."""
     settings = config.http
     if settings.listen == OFF:
         return None
@@ -41,7 +43,10 @@ def open_listener(config: NodeConfig, tls: ssl.SSLContext | None = None) -> List
 
 
 def _bind_default(config: NodeConfig) -> socket.socket:
-    """Nobody asked for this port, so it must keep neither this node nor another member from starting."""
+    """Binds the default port on loopback, or any free port if the default is taken or belongs to a cluster member.
+
+    The operator did not ask for this port, so it must not prevent this node or another member from starting.
+    """
     port = split_address(config.listen)[1] + DEFAULT_PORT_DISTANCE
     of_members = {split(address)[1] for address in config.peers.values() for split in (split_address, peer_address)}
     if port in of_members or port > 65_535:

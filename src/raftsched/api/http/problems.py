@@ -1,4 +1,4 @@
-"""Errors as HTTP callers see them: problem details (RFC 9457) with the reasons of the gRPC API."""
+"""Represents errors as HTTP problem details (RFC 9457), with the same reasons as the gRPC API."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ STATUS_OF_CODE: Mapping[int, int] = {
     Code.UNAVAILABLE: 503,
     Code.DEADLINE_EXCEEDED: 504,
 }
-# Reasons that only the HTTP port gives, and reasons for which HTTP has a more exact status than their gRPC code.
+# The reasons that only the HTTP port uses, and those with a more specific HTTP status than their gRPC code gives.
 STATUS_OF_REASON = {
     "MALFORMED_REQUEST": 400,
     errors.Unauthenticated.reason: 401,
@@ -38,7 +38,7 @@ STATUS_OF_REASON = {
     "PATH_NOT_FOUND": 404,
     "METHOD_NOT_ALLOWED": 405,
     "BODY_TOO_SLOW": 408,
-    "REQUEST_UNDER_WAY": 409,
+    "REQUEST_UNDER_WAY": 409,  # released name
     "FEED_POSITION_LOST": 410,
     errors.EtagMismatch.reason: 412,
     "BODY_TOO_LARGE": 413,
@@ -49,12 +49,12 @@ STATUS_OF_REASON = {
 }
 _WORTH_A_RETRY = (429, 503, 504)
 
-# The keys and positions that lead to a value of a JSON document.
+# The location of a value in a JSON document, as a path of keys and array indexes.
 Place = Sequence[str | int]
 
 
 class Problem(Exception):
-    """A refusal. It is about a `place` of the JSON request, a `field` of the gRPC request, or neither."""
+    """An error response. It may point to a `place` in the JSON request, or to a `field` of the gRPC request."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Problem(Exception):
         self.status = STATUS_OF_REASON.get(reason) or STATUS_OF_CODE[code]
         self.place = place
         self.field = ""
-        # Where the caller wrote `place`: "pointer" for the body, "parameter" for the URL, or "header".
+        # The part of the request that `place` refers to: "pointer" for the body, "parameter" for the URL, or "header".
         self.source = "pointer"
         self.metadata: Mapping[str, str] = {}
         self.headers = dict(headers or {})
@@ -106,7 +106,7 @@ def problem_of_error(error: errors.RaftschedError) -> Problem:
 
 
 def problem_of_status(status: Any) -> Problem:
-    """Converts a google.rpc.Status, or a message with the same fields."""
+    """Converts a google.rpc.Status, or a message with the same fields, to a Problem."""
     info, bad_request = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
     for packed in status.details:
         packed.Unpack(info if packed.Is(info.DESCRIPTOR) else bad_request)

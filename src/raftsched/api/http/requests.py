@@ -1,4 +1,4 @@
-"""Builds the message of an RPC from the path, query, headers and body of an HTTP request."""
+"""Builds the request message of an RPC from the path, query, headers and body of an HTTP request."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -23,7 +23,10 @@ from raftsched.v1 import job_pb2
 def request_message(
     route: Route, request: web.Request, variables: Mapping[str, str], path_id: int | None, body: bytes
 ) -> Any:
-    """`path_id` is None unless the path names a job or workflow by id. Raises Problem."""
+    """Returns the RPC's request.
+
+    `path_id` is None unless the path identifies a job or workflow by id. Raises Problem.
+    """
     message: Any = GetMessageClass(route.method.input_type)()
     document = parse_body(body)
     if document and not route.has_body:
@@ -45,13 +48,13 @@ def request_message(
     if isinstance(message, job_pb2.UpdateJobRequest):
         message.update_mask.paths.extend(_changed_fields(document))
     if route is ALL_EXECUTIONS:
-        # Without a filter, even an empty one, the service asks for a job.
+        # The service requires either a job id or a filter, which may be empty.
         message.filter.SetInParent()
     return message
 
 
 def locate(problem: Problem, route: Route, request: web.Request, body: bytes) -> None:
-    """Points a service's refusal of a field at the part of the HTTP request that the field came from."""
+    """Points a service's error about a field at the part of the HTTP request that the field came from."""
     in_path = {".".join(field.name for field in path): name for name, path in route.variables.items()}
     if route.name_field:
         in_path |= {
@@ -68,7 +71,10 @@ def locate(problem: Problem, route: Route, request: web.Request, body: bytes) ->
 
 
 def wanted_etags(request: web.Request) -> list[str]:
-    """The tags of If-Match; none if any will do. Proxies that compress an answer mark its tag as weak."""
+    """Returns the etags in If-Match; empty if any etag matches.
+
+    Weak etags are accepted, because proxies that compress a response weaken its etag.
+    """
     header = request.headers.get("If-Match", "*")
     return [] if header == "*" else [_unquoted(tag.strip().removeprefix("W/")) for tag in header.split(",")]
 
@@ -77,7 +83,7 @@ def _read_query(message: Any, route: Route, request: web.Request) -> None:
     parameters = [(name, text) for name, text in request.query.items() if name != "by" or not route.id_or_name]
     path = keys_of(message.DESCRIPTOR).get("namespace")
     if "namespace" in request.query and "namespace" not in route.parameters and (path or route.id_or_name):
-        # The namespace belongs to a name in the path, so calls with a body take it from the URL too.
+        # The namespace qualifies a name in the path, so even calls with a body accept it in the query.
         parameters.remove(("namespace", request.query["namespace"]))
         if path and not route.id_or_name:
             set_path(message, path, request.query["namespace"], ("namespace",))
@@ -86,7 +92,7 @@ def _read_query(message: Any, route: Route, request: web.Request) -> None:
 
 def _read_headers(message: Any, route: Route, request: web.Request) -> None:
     if route.takes("after_index") and (last := request.headers.get("Last-Event-ID")):
-        # A browser that reconnects sends its first URL again.
+        # A reconnecting browser sends its original URL again, so the header overrides the parameter.
         message.ClearField("after_index")
         set_path(message, fields_along(message.DESCRIPTOR, "after_index"), last, ("Last-Event-ID",))
     header = HEADER_OF_FIELD["request_id"]
@@ -100,7 +106,10 @@ def _read_headers(message: Any, route: Route, request: web.Request) -> None:
 
 
 def _changed_fields(document: Mapping[str, Any]) -> list[str]:
-    """A PATCH changes the fields that its body names, and only the named parts of a field that has parts."""
+    """Returns the update mask of a PATCH: the fields in its body.
+
+    For a nested object such as `retry`, only the given subfields change.
+    """
     known = keys_of(job_pb2.Job.DESCRIPTOR)
     paths = []
     for key, value in document.items():
@@ -116,14 +125,14 @@ def _changed_fields(document: Mapping[str, Any]) -> list[str]:
 
 
 def _unquoted(text: str) -> str:
-    """Reads a string of a structured header (RFC 8941), or the same without quotes."""
+    """Parses a structured-header string (RFC 8941). Text without quotes is returned unchanged."""
     quoted = re.fullmatch(r'"(.*)"', text)
     return re.sub(r'\\(["\\])', r"\1", quoted[1]) if quoted else text
 
 
 @contextmanager
 def attributed_to(source: str) -> Iterator[None]:
-    """Points a Problem at the parameters or the headers instead of the body."""
+    """Attributes any Problem that the block raises to `source`, "parameter" or "header", instead of the body."""
     try:
         yield
     except Problem as problem:

@@ -1,4 +1,4 @@
-"""One row of the REST table, and the values derived from it."""
+"""Defines Route, which maps an HTTP verb and path to an RPC. `routes.py` lists all routes."""
 
 import re
 from collections.abc import Mapping
@@ -14,21 +14,25 @@ from raftsched.api.http.mapping.shapes import fields_along, keys_of
 from raftsched.v1.access_pb2 import ROLE_VIEWER
 
 _VARIABLE = re.compile(r"\{(\w+)(?:=([\w.]+))?\}")
-# The headers that stand for a field of the request.
+# The request fields that an HTTP header can set.
 HEADER_OF_FIELD = {"request_id": "Idempotency-Key", "etag": "If-Match", "after_index": "Last-Event-ID"}
 
 
 @dataclass(frozen=True)
 class Route:
-    """In `template`, "{job_id=id}" is a variable that sets the request's field `id`; "{name}" sets `name`."""
+    """One REST endpoint.
+
+    In `template`, "{job_id=id}" is a path variable that sets the request's field `id`, and "{name}" sets `name`.
+    """
 
     verb: str
     template: str
-    # "Job.PauseJob" is that method of JobService in job.proto.
+    # The RPC: "Job.PauseJob" means the method PauseJob of JobService in job.proto.
     rpc: str
-    # For a call that answers 201: the path of the new resource, with keys of the answer in braces; "" if it has none.
+    # Set for a call that returns 201: the template of the Location header, with keys of the response in braces. It is
+    # "" if the new resource has no path.
     creates: str | None = None
-    # Tells apart the routes of one RPC in the OpenAPI document.
+    # The OpenAPI operationId, if several routes share one RPC.
     name: str = ""
 
     @property
@@ -37,7 +41,7 @@ class Route:
 
     @property
     def needs_write_role(self) -> bool:
-        """Whether the read token of the HTTP port is not enough."""
+        """Whether the call needs more than the viewer role, which the HTTP port's read token has."""
         return ROLE_VIEWER not in self.rule.roles
 
     @property
@@ -57,16 +61,22 @@ class Route:
 
     @cached_property
     def path(self) -> str:
-        """The template as callers see it."""
+        """The template as it is documented, without field names."""
         return _VARIABLE.sub(r"{\1}", self.template)
 
     @cached_property
     def pattern(self) -> re.Pattern[str]:
-        """Matches a path that is still percent-encoded, so that names may hold slashes. Proxies decode colons."""
+        """A pattern for the path while it is still percent-encoded, so that names may contain slashes.
+
+        Variables may contain plain colons too, because proxies decode them.
+        """
         return re.compile(_VARIABLE.sub(r"(?P<\1>[^/]+)", self.template) + "/?")
 
     def matches_without_colons(self, raw_path: str) -> bool:
-        """Whether the path is this route's without taking a colon for a part of a name."""
+        """Whether the path matches this route with no colon inside a variable.
+
+        A colon usually begins a custom verb, as in ":pause".
+        """
         match = self.pattern.fullmatch(raw_path)
         return match is not None and ":" not in "".join(match.groups())
 
@@ -86,7 +96,7 @@ class Route:
 
     @cached_property
     def keys_in_path(self) -> set[str]:
-        """The keys of the request that the path sets or rules out."""
+        """The JSON keys of the request that the path sets, or that conflict with the path."""
         taken = [self.name_field]
         for *_, field in self.variables.values():
             taken += field.containing_oneof.fields if field.containing_oneof else [field]
@@ -94,12 +104,12 @@ class Route:
 
     @cached_property
     def id_or_name(self) -> str:
-        """The variable that takes a name as well as an id; empty if there is none."""
+        """The path variable that accepts a name as well as an id; empty if there is none."""
         return next((name for name in self.variables if name in ("job_id", "workflow_id")), "")
 
     @cached_property
     def name_field(self) -> Field | None:
-        """The field for such a name, if the RPC looks up names itself."""
+        """The request's JobName field for such a name, or None if the RPC has none."""
         fields = self.method.input_type.fields if self.id_or_name else ()
         return next((field for field in fields if field.message_type and field.message_type.name == "JobName"), None)
 

@@ -1,4 +1,4 @@
-"""The REST table: the verb and path of every RPC."""
+"""The route table: the HTTP verb and path of every RPC."""
 
 import re
 from urllib.parse import unquote
@@ -114,7 +114,7 @@ ROUTES = (
     Route("POST", "/api/leader:transfer", "Cluster.TransferLeadership"),
 )
 
-# The RPCs without a route, and why.
+# The RPCs without a route, each with the reason.
 EXCLUDED = {"Worker.Connect": "A worker's session is a stream in both directions, which HTTP/1.1 cannot carry."}
 
 
@@ -131,7 +131,10 @@ def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:
 
 
 def refuse_other_verb(route: Route, raw_path: str) -> None:
-    """Raises Problem for a call such as GET /api/jobs/1:pause. Call it once no job has turned out to have that name."""
+    """Raises 405 for a call such as GET /api/jobs/1:pause, or 404 for an unknown custom verb.
+
+    Such a path first matches as a job named "1:pause". Call this function after that lookup has found no job.
+    """
     if route.matches_without_colons(raw_path):
         return
     if allowed := _plain_verbs(raw_path):

@@ -1,4 +1,4 @@
-"""The HTTP server of one node: its paths, the checks that every request passes, and how it starts and stops."""
+"""The HTTP server of one node: its paths, the checks that every request passes, and its startup and shutdown."""
 
 import asyncio
 import logging
@@ -32,12 +32,13 @@ from raftsched.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
 
-# Paths that begin like this need a token, and are closed to other sites. The rest holds no data of the cluster.
+# Paths with these prefixes are subject to access control, and are closed to other sites. The other paths serve no
+# cluster data.
 GUARDED = ("/api/", "/metrics")
-# Load balancers send any Host.
+# These paths skip the check of the Host header, because load balancers send arbitrary values.
 PROBES = ("/healthz", "/readyz")
 TLS_HANDSHAKE_S = 5.0
-# For answers that are on their way when the server stops.
+# The grace period for responses that are in flight when the server stops.
 SHUTDOWN_GRACE_S = 0.5
 
 _MEMBER_ORIGIN = web.RequestKey("member_origin", str)
@@ -49,7 +50,7 @@ _NOT_READY: dict[int, Callable[[], RaftschedError]] = {
 
 
 class HttpServer:
-    """Lives on the event loop of the gRPC server whose services it calls."""
+    """The HTTP server. It runs on the event loop of the gRPC server whose services it calls."""
 
     def __init__(self, core: Core, grpc_server: ApiServer, config: NodeConfig, listener: Listener) -> None:
         self._core = core
@@ -86,7 +87,7 @@ class HttpServer:
         log.info("serving HTTP at %s", self._listener.url, extra={"url": self._listener.url})
 
     def drain(self) -> None:
-        """Refuses new calls. Calls under way go on, and probes are still answered."""
+        """Refuses new calls. Calls in flight continue, and probes are still served."""
         self._draining = True
 
     async def stop(self) -> None:
@@ -101,7 +102,8 @@ class HttpServer:
         try:
             return await self._admit(request, handler)
         except Problem as problem:
-            # The frames hold the body, in a cycle that would wait for the garbage collector.
+            # The traceback's frames reference the body in a cycle, which would keep it in memory until garbage
+            # collection.
             traceback.clear_frames(problem.__traceback__)
             return _error_response(request, problem)
         except RaftschedError as error:
@@ -143,7 +145,7 @@ class HttpServer:
 
     async def _scrape(self, request: web.Request) -> web.Response:
         await self._access.admit(METRICS, request)
-        # Prometheus and the agents that work like it send this header.
+        # Prometheus and compatible agents send this header, which identifies a client that scrapes repeatedly.
         repeats = "X-Prometheus-Scrape-Timeout-Seconds" in request.headers
         scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
         return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})
@@ -157,7 +159,7 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 
 def _error_response(request: web.Request, problem: Problem) -> web.Response:
-    # The interceptor logs the refusals of the services, but never sees a request that is denied access.
+    # The interceptor logs the services' errors, but never sees a request that the HTTP port denies access.
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}
     access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)

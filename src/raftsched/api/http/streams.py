@@ -1,4 +1,4 @@
-"""The RPCs that answer with a stream: the backup as a download, and the change feed as server-sent events."""
+"""Serves the streaming RPCs: the backup as a download, and the change feed as server-sent events."""
 
 import asyncio
 from collections.abc import Mapping
@@ -17,13 +17,13 @@ from raftsched.model.errors import TooManyRequests
 from raftsched.store.files.backup_file import stated_bytes
 from raftsched.v1 import cluster_pb2, event_pb2
 
-# Streams never end, so they must leave connections for calls.
+# Event streams stay open indefinitely, so they may use only half of the connections.
 MAX_EVENT_STREAMS = MAX_CONNECTIONS // 2
 _SHARED_BATCHES = 16
 
 
 class _Stream:
-    """A response whose headers go out with its first data."""
+    """A streaming response whose headers are sent with its first data."""
 
     def __init__(self, request: web.Request, headers: Mapping[str, str]) -> None:
         self._request = request
@@ -34,22 +34,25 @@ class _Stream:
             await self.response.prepare(self._request)
             await self.response.write(data)
         except ConnectionError:
-            # The services know a caller that went away by their cancellation.
+            # The services expect to be cancelled when their client disconnects.
             self._request.task.cancel()
-        # A write to a fast reader never waits, and would keep the event loop to itself.
+        # A write to a fast reader never suspends, so without this yield the stream would monopolize the event loop.
         await asyncio.sleep(0)
 
 
 async def send_backup(
     calls: LocalCalls, request: web.Request, message: Any, context: CallContext
 ) -> web.StreamResponse:
-    """Raises Problem before the first byte. A later failure breaks the connection, so that the download fails."""
+    """Streams a backup. Raises Problem before the first byte; a later failure aborts the connection, so that the
+    download fails.
+    """
     disposition = 'attachment; filename="raftsched.backup"'
     stream = _Stream(request, {"Content-Type": "application/octet-stream", "Content-Disposition": disposition})
 
     async def send_piece(piece: cluster_pb2.BackupResponse) -> None:
         if not stream.response.prepared:
-            # HTTP/1.0, which nginx speaks to its servers, has no other way to tell a broken connection from the end.
+            # In HTTP/1.0, which nginx uses towards its upstreams, only Content-Length distinguishes a broken connection
+            # from the end.
             stream.response.content_length = stated_bytes(piece.data)
         await stream.send(piece.data)
 
@@ -64,20 +67,25 @@ async def send_backup(
 
 
 class EventStreams:
-    """One per server. The feed gives the same batch to streams with equal filters, and it is converted only once."""
+    """The event streams of one server.
+
+    Streams with equal filters receive the same batch object, which is converted to JSON only once.
+    """
 
     def __init__(self, calls: LocalCalls, thread: Executor) -> None:
         self._calls = calls
         self._thread = thread
         self._open = 0
-        # By the identity of the batch, which is kept so that no other object gets that identity.
+        # Recent conversions, by the id() of their batch. The batch is stored too, so that its id() cannot be reused.
         self._converted: dict[int, tuple[event_pb2.WatchEventsResponse, asyncio.Future[bytes]]] = {}
 
     async def send(self, request: web.Request, message: Any, context: CallContext) -> web.StreamResponse:
-        """Raises Problem or TooManyRequests before the first batch. A later failure ends the stream as an event."""
+        """Streams events. Raises Problem or TooManyRequests before the first batch; a later failure is sent as a final
+        event.
+        """
         if self._open >= MAX_EVENT_STREAMS:
             raise TooManyRequests(f"This node already serves {MAX_EVENT_STREAMS} event streams; use another.")
-        # The second header keeps nginx from holding events back.
+        # X-Accel-Buffering stops nginx from buffering the events.
         stream = _Stream(request, {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
 
         async def send_batch(batch: event_pb2.WatchEventsResponse) -> None:

@@ -1,4 +1,4 @@
-"""An HTTP port of its own for each test that asks for one."""
+"""A fixture that gives each test its own HTTP server."""
 
 from collections.abc import AsyncIterator
 

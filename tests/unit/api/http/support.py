@@ -51,13 +51,13 @@ class Http:
         self.session = session
 
     async def send(self, line: str, body: Any = None, **headers: str) -> Response:
-        """Sends a line such as "GET /api/jobs". A body of bytes goes as it is, and `if_match=` is If-Match."""
+        """Sends a request such as "GET /api/jobs". A body of bytes is sent unchanged, and `if_match=` sets If-Match."""
         verb, path = line.split()
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         named = {name.replace("_", "-"): text for name, text in {"content_type": "application/json", **headers}.items()}
         url = URL(self.url + path, encoded=True)
-        async with self.session.request(verb, url, data=data and io.BytesIO(data), headers=named) as response:
-            return Response(response.status, response.headers, await response.read())
+        async with self.session.request(verb, url, data=data and io.BytesIO(data), headers=named) as received:
+            return Response(received.status, received.headers, await received.read())
 
     async def ok(self, line: str, body: Any = None, **headers: str) -> Any:
         response = await self.send(line, body, **headers)
@@ -66,7 +66,7 @@ class Http:
 
     @asynccontextmanager
     async def raw(self, data: bytes) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-        """A connection that has sent these bytes."""
+        """Opens a connection and sends these bytes."""
         reader, writer = await asyncio.open_connection("127.0.0.1", URL(self.url).port)
         try:
             writer.write(data)

@@ -1,4 +1,4 @@
-"""Requests that are too large, too deep, malformed, slow or cut off get a clear answer, and the node keeps serving."""
+"""Oversized, malformed, slow and truncated requests get a clear error, and the node keeps serving."""
 
 import asyncio
 import codecs
@@ -15,7 +15,7 @@ from tests.waiting import DEADLINE_S
 POST = b"POST /api/jobs HTTP/1.1\r\nHost: localhost\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
 JOB = json.dumps(NIGHTLY).encode()
-# A whole job, in a body that promises more.
+# A complete job, in a body whose Content-Length announces more bytes.
 UNFINISHED = POST + b"Content-Length: 100000\r\n\r\n" + JOB
 MALFORMED = (400, "MALFORMED_REQUEST")
 

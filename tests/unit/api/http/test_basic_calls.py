@@ -1,4 +1,4 @@
-"""The four basic calls, word for word: schedule a job, cancel it, read its history, and list dead letters."""
+"""The four basic REST calls: schedule a job, cancel it, read its history, and list dead letters."""
 
 from datetime import datetime
 from typing import Any

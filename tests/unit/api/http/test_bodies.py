@@ -1,4 +1,4 @@
-"""The bound on the values of a body."""
+"""The bound on the number of JSON values in a body."""
 
 import json
 import random

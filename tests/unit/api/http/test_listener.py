@@ -1,4 +1,4 @@
-"""The port that a node takes for HTTP."""
+"""The choice of a node's HTTP port."""
 
 import socket
 from pathlib import Path

@@ -22,7 +22,7 @@ EXAMPLES = re.findall(r"^curl (.*\n(?: .*\n)*)(?:# (.*))?", "".join(code_blocks(
 
 
 def excerpt(response: Any, shown: Any) -> Any:
-    """The parts of an answer that the page shows."""
+    """Returns the parts of a response that the page shows."""
     if isinstance(shown, dict):
         return {key: excerpt(response[key], value) for key, value in shown.items()}
     if isinstance(shown, list):

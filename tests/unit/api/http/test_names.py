@@ -1,4 +1,4 @@
-"""A name in a path reaches its replaced jobs, as it does over gRPC."""
+"""A name in a path also covers the replaced jobs that had it, as it does over gRPC."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from tests.unit.api.support import Api
 
 @pytest.fixture(autouse=True)
 async def replaced(api: Api, sdk: Client) -> None:
-    """Job 1 has a retry left, and job 3 has taken its name."""
+    """Job 1 has a pending retry, and its successor, job 3, has taken its name."""
     upstream = JobSpec("up", name="up", cron="@yearly")
     await outcomes(sdk, [JobSpec("a", name="a", cron="* * * * *"), upstream])
     api.core.fail(lease(api, 60), permanent=False)

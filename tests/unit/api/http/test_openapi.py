@@ -1,4 +1,4 @@
-"""The OpenAPI document is complete and valid, and a running server keeps to it."""
+"""The OpenAPI document is complete and valid, and a running server conforms to it."""
 
 import asyncio
 import importlib
@@ -20,13 +20,13 @@ FILES = [
     importlib.import_module(f"raftsched.v1.{path.stem}").DESCRIPTOR
     for path in Path(v1.__file__).parent.glob("*_pb2.py")
 ]
-# Left out are the checks that take the schema for the whole rule: it cannot tell a valid cron expression, the server
-# also accepts "3" for 3, and a cancelled job can still be read.
+# The checks that assume that the schema expresses every rule are omitted. The schema cannot describe a valid cron
+# expression, the server also accepts "3" for 3, and a cancelled job can still be read.
 CHECKS = (
     "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,"
     "response_schema_conformance,unsupported_method,allow_header_conformance"
 )
-# A read of an index that lies ahead rightly waits, and then answers 504.
+# A read with a future min_index correctly waits, and then returns 504.
 SETTINGS = '[parameters]\nmin_index = "0"\n[checks.not_a_server_error]\nexpected-statuses = ["2xx", "4xx", "504"]\n'
 
 
@@ -70,7 +70,7 @@ def test_a_call_without_a_body_can_set_every_field() -> None:
 
 
 async def test_the_served_document_is_valid_openapi(http: Http) -> None:
-    # The import takes a second, which other tests need not pay.
+    # The import takes a second, so it is kept out of the other tests.
     import schemathesis
 
     schemathesis.openapi.from_dict(await http.ok("GET /api/openapi.json")).validate()

@@ -1,4 +1,4 @@
-"""Requests as a proxy passes them on: decoded, under a sub-path, and in HTTP/1.0."""
+"""Requests as a proxy forwards them: decoded, under a path prefix, and in HTTP/1.0."""
 
 import pytest
 

@@ -28,7 +28,7 @@ async def next_event(response: aiohttp.ClientResponse) -> dict[str, Any]:
 
 
 async def next_batch(response: aiohttp.ClientResponse) -> dict[str, Any]:
-    """Passes over heartbeats."""
+    """Returns the next non-empty batch, skipping heartbeats."""
     async with asyncio.timeout(DEADLINE_S):
         while (event := await next_event(response))["data"].get("events") == []:
             pass
@@ -40,7 +40,7 @@ async def until_status(http: Http, path: str, status: int) -> None:
         async with http.session.get(http.url + path) as response:
             return response.status == status
 
-    await eventually(has_status, f"{path} answers {status}")
+    await eventually(has_status, f"{path} returns {status}")
 
 
 async def test_a_downloaded_backup_is_whole(http: Http, tmp_path: Path) -> None:

@@ -11,13 +11,13 @@ _COUNTED_AT_ONCE_BYTES = 1 << 16
 
 @dataclass(frozen=True, slots=True)
 class Verbatim:
-    """JSON that is written as it stands. `parse` returns one for a number that a float would change, such as 19.90."""
+    """JSON text that is written unchanged. `parse` returns one for a number that a float would alter, such as 19.90."""
 
     text: str
 
 
 def parse(data: bytes) -> Any:
-    """Raises ValueError with a phrase that says why the data is not acceptable."""
+    """Parses JSON. Raises ValueError with a phrase that says why the data is not acceptable."""
     too_deep = ValueError(f"nested more than {MAX_DEPTH} levels deep")
     try:
         value = _DECODER.decode(data.decode())
@@ -31,7 +31,10 @@ def parse(data: bytes) -> Any:
 
 
 def has_more_values(data: bytes, most: int) -> bool:
-    """Counts the commas and opening brackets outside strings, without building any value."""
+    """Whether the JSON has more than `most` values.
+
+    It estimates them by counting commas and opening brackets outside strings, without parsing.
+    """
     count, in_string, escape = 0, 0, b""
     for start in range(0, len(data), _COUNTED_AT_ONCE_BYTES):
         piece = (escape + data[start : start + _COUNTED_AT_ONCE_BYTES]).replace(b"\\\\", b"")
@@ -45,8 +48,11 @@ def has_more_values(data: bytes, most: int) -> bool:
 
 
 def serialize(value: Any, *, split_depth: int = 0) -> bytes:
-    """Returns compact UTF-8. Other threads get a turn between the values down to `split_depth`."""
-    # A lone surrogate becomes the escape that it was read from.
+    """Returns compact JSON in UTF-8.
+
+    Containers down to `split_depth` are encoded item by item, so that other threads can take the GIL in between.
+    """
+    # A lone surrogate is written as the escape sequence that it was parsed from.
     return _text(value, split_depth).encode(errors="backslashreplace")
 
 
@@ -59,7 +65,7 @@ def _text(value: Any, split_depth: int) -> str:
         try:
             return _ENCODER.encode(value)
         except TypeError:
-            # The value holds a Verbatim, which the library cannot write.
+            # The value contains a Verbatim, which the standard encoder cannot write, so every level is encoded by hand.
             split_depth = 2 * MAX_DEPTH
     if isinstance(value, list):
         return "[" + ",".join([_text(item, split_depth - 1) for item in value]) + "]"
@@ -87,7 +93,7 @@ def _fraction(text: str) -> float | Verbatim:
 
 
 def _whole(text: str) -> int | Verbatim:
-    # Converting digits takes quadratic time.
+    # Very long integers stay text, because converting them takes quadratic time.
     return int(text) if len(text) <= 40 else Verbatim(text)
 
 
@@ -95,7 +101,7 @@ def _constant(text: str) -> NoReturn:
     raise ValueError(f"JSON has no {text}")
 
 
-# The hooks are Python functions, so a long parse on a thread lets the event loop run.
+# The hooks are Python functions, so a long parse in a thread releases the GIL to the event loop now and then.
 _DECODER = json.JSONDecoder(
     object_pairs_hook=_object, parse_float=_fraction, parse_int=_whole, parse_constant=_constant
 )

@@ -1,4 +1,4 @@
-"""Reads the parameters of a URL as the JSON document that they stand for."""
+"""Converts a URL's query parameters to the equivalent JSON request body."""
 
 from collections.abc import Iterable, Mapping
 from functools import cache
@@ -13,7 +13,7 @@ from raftsched.descriptors import is_list
 
 @cache
 def parameters_of(message_type: Any) -> Mapping[str, Field]:
-    """The field of each parameter. Dots separate the keys of nested objects."""
+    """Maps each query parameter of a message to its field. Dots separate the keys of nested objects."""
     found = {}
     for key, (*_, field) in keys_of(message_type).items():
         if scalar_of(field) or map_value(field):
@@ -24,7 +24,10 @@ def parameters_of(message_type: Any) -> Mapping[str, Field]:
 
 
 def query_document(known: Mapping[str, Field], parameters: Iterable[tuple[str, str]]) -> dict[str, Any]:
-    """Lists repeat their parameter, and so do maps, with "key=value" each time. Raises Problem."""
+    """Returns the JSON document for the parameters. Raises Problem.
+
+    A list is given by repeating its parameter. So is a map, with "key=value" each time.
+    """
     document: dict[str, Any] = {}
     for name, text in parameters:
         if (field := known.get(name)) is None:

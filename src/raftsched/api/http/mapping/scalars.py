@@ -1,4 +1,4 @@
-"""The JSON form of each kind of single value: its schema, how it is read, and how it is written."""
+"""Defines the JSON form of each scalar type: its schema, and how it is read and written."""
 
 import math
 import re
@@ -15,7 +15,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api.http.mapping.json_text import Verbatim
 from raftsched.model.durations import parse_duration_ms
 
-# protobuf has two implementations of its descriptors, without a common type.
+# A field descriptor. protobuf has two implementations of descriptors, without a common type.
 Field = Any
 
 _ID_NAME = re.compile(r"(.*_)?ids?|session|replayed_as")
@@ -25,24 +25,25 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 
 @dataclass(frozen=True, slots=True)
 class Scalar:
-    """`read` takes a JSON value or the text of a URL's parameter, and raises ValueError."""
+    """The JSON form of one type. `read` takes a JSON value or the text of a query parameter, and raises ValueError."""
 
     schema: Mapping[str, Any]
     read: Callable[[Any], Any]
     write: Callable[[Any], Any]
-    # The zero of this kind means "none", and is written as null.
+    # True if the type's zero value means "none", and is written as null.
     nullable: bool = False
 
 
 @cache
 def scalar_of(field: Field) -> Scalar | None:
-    """The form of the field's values; None if they are objects."""
+    """Returns the JSON form of the field's values, or None if they are objects."""
     if field.message_type:
         return _WELL_KNOWN.get(field.message_type.full_name)
     if field.enum_type:
         return _enum(field.enum_type)
     if field.name == "newest_id":
-        # This id is a bound. Sent back as null, a zero would lift it.
+        # This id is an upper bound, so 0 must stay "0". If it were written as null and sent back, the bound would be
+        # lost.
         return Scalar(ID.schema, ID.read, str)
     if field.type == field.TYPE_FIXED64 or (field.type == field.TYPE_UINT64 and _ID_NAME.fullmatch(field.name)):
         return ID
@@ -63,7 +64,7 @@ def scalar_of(field: Field) -> Scalar | None:
 
 
 def enum_names(enum: Any) -> dict[int, str]:
-    """The names of the values by number, without their common prefix and without UNSPECIFIED."""
+    """Returns the names of an enum's values by number, without their common prefix and without UNSPECIFIED."""
     prefix = enum.values_by_number[0].name.removesuffix("UNSPECIFIED")
     return {value.number: value.name.removeprefix(prefix) for value in enum.values if value.number}
 
@@ -113,7 +114,7 @@ def _number(value: Any) -> float:
 
 
 def _boolean(value: Any) -> bool:
-    # An empty text is a parameter without a value, as in "?linearizable".
+    # An empty string is a query parameter without a value, as in "?linearizable", and means true.
     word = str(value).lower() if isinstance(value, bool | str) else None
     if word not in ("true", "1", "", "false", "0"):
         raise ValueError("must be true or false")
@@ -141,7 +142,7 @@ def _base64(value: Any) -> bytes:
 
 def _time(value: Any) -> Timestamp:
     try:
-        # The plus of an offset arrives as a blank when it is typed into a URL.
+        # The plus sign of a UTC offset arrives as a space if it was not escaped in the URL.
         text = re.sub(r"(:[0-9.]+) ([0-9]{2}:?[0-9]{2})$", r"\1+\2", _text(value).upper())
         since = datetime.fromisoformat(text) - _EPOCH
     except (TypeError, ValueError):
@@ -157,7 +158,7 @@ def _duration(value: Any) -> Duration:
 
 
 TEXT = Scalar({"type": "string"}, _text, str)
-# JavaScript and jq round numbers beyond 2**53.
+# Ids are strings, because JavaScript and jq round numbers beyond 2**53.
 ID = Scalar({"type": "string", "pattern": "^[0-9]{1,20}$"}, _id, lambda id_: str(id_) if id_ else None, nullable=True)
 BASE64 = Scalar({"type": "string", "contentEncoding": "base64"}, _base64, lambda data: b64encode(data).decode())
 _NUMBER = Scalar({"type": "number"}, _number, float)

@@ -1,4 +1,7 @@
-"""The shape of each message as a JSON object. Reading, writing, errors and the OpenAPI document all follow it."""
+"""Defines the shape of each protobuf message in REST: which JSON keys it has, and which fields they map to.
+
+Reading, writing, error locations and the OpenAPI document are all derived from these shapes.
+"""
 
 import re
 from collections.abc import Mapping
@@ -10,7 +13,7 @@ from raftsched.api.http.mapping.scalars import Field
 from raftsched.api.http.problems import Place
 from raftsched.descriptors import is_list
 
-# Keys that differ from their field's name, by "Message.field" or, in every message, by "field".
+# The JSON keys that differ from their field's name. An entry is "Message.field", or "field" for all messages.
 RENAMED = {
     "Job.id": "job_id",
     "Execution.id": "execution_id",
@@ -36,10 +39,10 @@ _SHORTCUTS = {
         "attempts": "execution.attempt",
     },
 }
-# Fields that the transcoder derives from the rest of the request.
+# These fields have no JSON key, because they are derived from the rest of the request.
 _HIDDEN = {"UpdateJobRequest.update_mask", "TriggerJobRequest.derived_content_type"}
 
-# A job's `type`, by the field that holds its schedule.
+# The JSON key `type` of a job, by the field that contains its schedule.
 JOB_TYPES = {
     None: "one_off",
     "run_at": "one_off",
@@ -54,7 +57,11 @@ BYTES_SUFFIXES = ("", "_base64", "_text")
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """`members` has the path of fields for each key. The keys of the `flattened` fields' messages stand beside them."""
+    """The JSON keys of one message.
+
+    `members` maps each key to its path of fields. A `flattened` field has no key; instead, the keys of its message
+    appear directly in this object.
+    """
 
     members: Mapping[str, tuple[Field, ...]]
     flattened: tuple[Field, ...]
@@ -74,7 +81,7 @@ def shape_of(message_type: Any) -> Shape:
 
 @cache
 def keys_of(message_type: Any) -> Mapping[str, tuple[Field, ...]]:
-    """The path of fields for every key of the object, including the keys of flattened messages."""
+    """Maps every key of the object to its path of fields, including the keys of flattened messages."""
     shape = shape_of(message_type)
     inner = {key: (field, *path) for field in shape.flattened for key, path in keys_of(field.message_type).items()}
     return {**inner, **shape.members}
@@ -87,7 +94,7 @@ def key_of(field: Field) -> str:
 
 
 def fields_along(message_type: Any, path: str) -> tuple[Field, ...]:
-    """The fields of a path such as "job.id"."""
+    """Returns the field descriptors along a path such as "job.id"."""
     name, _, rest = path.partition(".")
     field = message_type.fields_by_name[name]
     return (field, *fields_along(field.message_type, rest)) if rest else (field,)
@@ -99,13 +106,15 @@ def is_bytes(field: Field) -> bool:
 
 @cache
 def map_value(field: Field) -> Field | None:
-    """The field that describes the values of a map; None if `field` is no map."""
+    """Returns the descriptor of a map field's values, or None if `field` is not a map."""
     is_map = field.message_type and field.message_type.GetOptions().map_entry
     return field.message_type.fields_by_name["value"] if is_map else None
 
 
 def place_of(message_type: Any, path: str, document: Any) -> Place:
-    """Finds a field that a service names, such as "jobs[2].cron.expression", in the JSON that the caller sent."""
+    """Translates a field path in a gRPC error, such as "jobs[2].cron.expression", to its location in the
+    caller's JSON.
+    """
     step = re.fullmatch(r"(\w+)(?:\[(.*?)\])?(?:\.(.*))?", path)
     field = message_type.fields_by_name.get(step[1]) if step and message_type else None
     if step is None or field is None:
@@ -130,7 +139,10 @@ def _short_name(field: Field) -> str:
 
 
 def _is_flattened(field: Field) -> bool:
-    """True for read options, the filter of a list, and the resource that a call such as PauseJob is named after."""
+    """Whether the field's keys appear directly in its parent's object.
+
+    This applies to read options, the filter of a list, and a call's main resource, such as the job in PauseJobResponse.
+    """
     if not field.message_type or is_list(field):
         return False
     owner, kind = field.containing_type.name, field.message_type.name

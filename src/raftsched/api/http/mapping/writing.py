@@ -1,4 +1,4 @@
-"""Turns an answer into JSON. Every key is always there, except for the unused forms of a bytes field."""
+"""Converts a response message to JSON. Every key is always present, except for the unused forms of a bytes field."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -58,7 +58,11 @@ def _getter(field: Field, *deeper: Field) -> _Getter:
 
 
 def _id_ranges(event: event_pb2.Event) -> Any:
-    """A hot bucket of scattered ids has a range for each execution. Formatting these directly is far cheaper."""
+    """Formats an event's id ranges.
+
+    When many jobs with scattered ids fire at once, each execution has its own range, and formatting those directly is
+    far cheaper than the generic path.
+    """
     if len(event.ids) < _MANY_RANGES or not event.ids[0].execution_id:
         return [*map(document_of, event.ids)]
     texts = [f'"job_id":"{one.job_id}","execution_id":"{one.execution_id}","count":{one.count}' for one in event.ids]
@@ -66,12 +70,15 @@ def _id_ranges(event: event_pb2.Event) -> Any:
 
 
 def _forms(key: str, data: bytes, content_type: str) -> dict[str, Any]:
-    """Data without a content type, such as a result, counts as JSON if it parses."""
+    """Returns the JSON keys for a bytes field: parsed JSON if possible, else base64 and, for UTF-8, text.
+
+    Data without a content type, such as a result, counts as JSON if it parses.
+    """
     if not data:
         return {key: None}
     if not content_type or is_json(content_type):
         with suppress(ValueError):
-            # A null stands for no data, so the text "null" takes the other forms.
+            # A null means that there is no data, so the JSON text "null" is returned as base64 and text.
             if (value := json_text.parse(data)) is not None:
                 return {key: value}
     forms = {f"{key}_base64": BASE64.write(data)}

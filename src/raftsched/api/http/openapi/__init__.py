@@ -1,1 +1,1 @@
-"""The OpenAPI 3.1 document, generated from the REST table and from the .proto files with their comments."""
+"""The OpenAPI 3.1 document, generated from the route table and from the .proto files with their comments."""

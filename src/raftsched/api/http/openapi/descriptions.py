@@ -1,4 +1,4 @@
-"""The comments of the .proto files, in the words of the REST API."""
+"""Turns the comments of the .proto files into OpenAPI descriptions, replacing field names by their JSON keys."""
 
 import re
 from importlib import import_module
@@ -7,17 +7,17 @@ from typing import Any
 from raftsched.api.http.mapping.scalars import Field, enum_names
 from raftsched.api.http.mapping.shapes import RENAMED
 
-# For the fields that so many messages have that they carry no comment.
+# These fields occur in many messages, and mostly have no comment in the .proto files.
 _DEFAULT_DESCRIPTIONS = {
-    "index": "The Raft index of this answer. Pass it as min_index to read at least this state on any node.",
-    "page_size": "The most items on a page.",
-    "page_token": "The next_cursor of the page before. The other parameters must stay the same, except for limit.",
+    "index": "The Raft index of this response. Pass it as min_index to read at least this state on any node.",
+    "page_size": "The maximum number of items on a page.",
+    "page_token": "The previous page's next_cursor. The other parameters must stay the same, except for limit.",
     "next_page_token": "The cursor for the next page; null on the last page. A page before the last may be empty.",
 }
 
 
 def comment(name: str, file: Any) -> str:
-    """The comment above the element with this full name; empty if it has none."""
+    """Returns the comment above the element with this full name; empty if it has none."""
     text = import_module(file.name.replace("/", ".").replace(".proto", "_pb2_comments")).COMMENTS.get(name)
     return re.sub(r"\w+_\w+", lambda word: RENAMED.get(word[0], word[0]), text or "")
 

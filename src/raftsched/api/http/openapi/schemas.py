@@ -1,4 +1,7 @@
-"""The JSON Schema of each message. Answers have all their keys and requests need none, so each has its own schemas."""
+"""Generates the JSON Schema of each message.
+
+Requests and responses get separate schemas, because every key is optional in a request and present in a response.
+"""
 
 from collections.abc import Collection
 from typing import Any
@@ -30,11 +33,11 @@ _PROBLEM = record(
     type=described(_TEXT, "A URI for the reason."),
     title=described(_TEXT, "The name of the HTTP status."),
     status={"type": "integer"},
-    detail=described(_TEXT, "A message for people. Its wording may change."),
+    detail=described(_TEXT, "A human-readable message. Its wording may change."),
     reason=described(_TEXT, "A stable name for programs, such as JOB_NOT_FOUND."),
     errors={
         "type": "array",
-        "description": "The wrong part of the request: a JSON pointer into the body, a parameter or a header.",
+        "description": "The invalid part of the request: a JSON pointer into the body, a parameter or a header.",
         "items": record(detail=_TEXT, pointer=_TEXT, parameter=_TEXT, header=_TEXT) | {"required": ["detail"]},
     },
     metadata={"type": "object", "additionalProperties": _TEXT, "description": "Facts that depend on the reason."},
@@ -42,7 +45,7 @@ _PROBLEM = record(
 
 
 class Schemas:
-    """Collects in `named` the schemas that the returned schemas refer to."""
+    """Builds the schemas of either requests or responses. `named` collects the targets of the returned `$ref`s."""
 
     def __init__(self, *, for_responses: bool) -> None:
         self._for_responses = for_responses
