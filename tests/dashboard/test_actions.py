@@ -16,7 +16,7 @@ pytestmark = pytest.mark.cluster
 LARGE = 2**63 + 1
 
 
-def test_a_newcomer_finds_a_failure_and_runs_it_again(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, shop: Shop, name: str) -> None:
     run = shop.dead_letter(name, f"no mailbox for {name}", order=LARGE)
     visitor.open(shop.url)
     visitor.navigate("Failures")
@@ -44,7 +44,7 @@ def test_a_newcomer_finds_a_failure_and_runs_it_again(visitor: Visitor, shop: Sh
     visitor.sees("this run only", within=visitor.card("Payload"))
 
 
-def test_a_run_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, handler="stock.import", retry={"max_attempts": 2, "initial_backoff": "1h"})
     run = shop.run_of(job, "FAILED")
     visitor.open(shop.url, f"runs/{run}")
@@ -114,7 +114,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     assert shop.get(f"jobs?name_contains={name}")["items"] == []
 
 
-def test_an_edit_shows_its_effect_and_overwrites_nobody(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_an_edit_is_previewed_and_rejected_after_concurrent_change(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, cron={"expression": "0 9 * * *", "time_zone": "Europe/Berlin"}, payload={"order": LARGE})
     visitor.expected_refusals |= {400, 409, 412, 422}
     visitor.open(shop.url, f"jobs/{job}")
@@ -156,7 +156,7 @@ def test_an_edit_shows_its_effect_and_overwrites_nobody(visitor: Visitor, shop: 
     assert shop.get(f"jobs/{once}")["next_run_at"] == f"{day}T03:00:00Z"
 
 
-def test_bulk_actions_count_first_and_spare_other_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
     for number in range(3):
         job = shop.job(f"{name}-{number}", queue=name, cron_expr=f"0 {quiet_hour()} * * *")
         shop.call("POST", f"jobs/{job}:trigger")
@@ -195,7 +195,7 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
     visitor.sees("No failure matches")
 
 
-def test_replay_all_keeps_to_the_search(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_replay_all_applies_only_to_the_search_results(visitor: Visitor, shop: Shop, name: str) -> None:
     found = [shop.dead_letter(f"{name}-{cause}", f"{name}: mailbox {cause}") for cause in ("full", "locked")]
     other = shop.dead_letter(name, f"{name}: unknown domain")
     visitor.open(shop.url, f"failures?q={name}:+mailbox")
@@ -228,7 +228,7 @@ def test_a_running_bulk_action_is_stopped(visitor: Visitor, tmp_path: Path) -> N
         visitor.page.close()
 
 
-def test_the_finder_steps_through_matching_nodes(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_the_step_finder_cycles_through_matching_steps(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.workflow(name, {"fetch": [], **{f"shard-{number}": ["fetch"] for number in range(30, 0, -1)}})
     visitor.open(shop.url, f"workflows/{name}")
     graph = visitor.card("Graph")
@@ -291,7 +291,7 @@ def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: 
     visitor.sees("Cancelled", within=visitor.heading)
 
 
-def test_a_cancelled_step_leaves_pause_and_cancel_to_the_others(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_pause_and_cancel_are_offered_after_a_step_is_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
     later = {"handler": "warehouse.step", "delay": "3600s"}
     nodes = [{"name": "fetch", "job": later}, {"name": "load", "job": {"handler": "x"}, "depends_on": ["fetch"]}]
     shop.call("POST", "workflows:ensure", name=name, nodes=nodes)

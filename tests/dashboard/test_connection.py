@@ -33,7 +33,7 @@ def guarded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]
 
 
 @pytest.mark.parametrize(("screen", "guarded"), [("phone", 1)], indirect=["guarded"])
-def test_a_reader_signs_in_to_an_empty_cluster(visitor: Visitor, guarded: Cluster) -> None:
+def test_a_read_only_user_signs_in_to_an_empty_cluster(visitor: Visitor, guarded: Cluster) -> None:
     visitor.expected_refusals |= {401, 404}
     url = guarded.http_url(1)
     visitor.open(url, "limits")
@@ -91,7 +91,7 @@ def test_the_page_continues_on_another_node(visitor: Visitor, guarded: Cluster) 
 
 @pytest.mark.parametrize("screen", ["desktop"])
 @pytest.mark.parametrize("rest", ["hidden", "frozen"])
-def test_a_resting_page_asks_nothing(visitor: Visitor, shop: Shop, name: str, rest: str) -> None:
+def test_a_hidden_or_frozen_page_sends_no_requests(visitor: Visitor, shop: Shop, name: str, rest: str) -> None:
     page = visitor.page
 
     def toggle() -> None:

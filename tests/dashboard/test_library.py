@@ -77,7 +77,7 @@ def test_any_reordering_keeps_the_focused_element(page: Page) -> None:
     assert page.evaluate(script, orders) == orders
 
 
-def test_each_thing_has_one_word_and_one_format(call: Call) -> None:
+def test_rates_durations_and_errors_are_formatted(call: Call) -> None:
     assert [call("lib/format", "rate", per_s) for per_s in (0, 7 / 60, 1_234.5)] == ["0/s", "0.12/s", "1,235/s"]
     assert call("lib/time", "duration", 124_000) == format_duration(124_000)
     own = "of job 1 (execution 2) failed: execution 4 is lost"

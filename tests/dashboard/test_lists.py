@@ -13,7 +13,7 @@ pytestmark = pytest.mark.cluster
 STEP = "warehouse / clean-returns"
 
 
-def test_a_failed_step_has_its_name_and_leads_to_its_tick(visitor: Visitor, shop: Shop) -> None:
+def test_a_failed_step_is_named_and_links_to_its_workflow_run(visitor: Visitor, shop: Shop) -> None:
     visitor.open(shop.url, "failures?q=return_reason")
     visitor.sees(STEP, "column return_reason is missing")
     visitor.open(shop.url, "jobs?q=clean-returns")
@@ -28,7 +28,7 @@ def test_a_failed_step_has_its_name_and_leads_to_its_tick(visitor: Visitor, shop
 
 
 @pytest.mark.parametrize("screen", ["desktop"])
-def test_recurring_jobs_are_listed_alone(visitor: Visitor, shop: Shop) -> None:
+def test_the_job_list_filters_recurring_jobs(visitor: Visitor, shop: Shop) -> None:
     visitor.open(shop.url, "jobs?q=re")
     visitor.sees("receipt-70412")
     visitor.main.get_by_label("Schedule").select_option("Recurring only")

@@ -71,7 +71,7 @@ def test_a_job_says_why_it_did_not_run(visitor: Visitor, shop: Shop, name: str) 
 
 
 @pytest.mark.parametrize("screen", ["phone"])
-def test_users_texts_stay_text_and_wrap(visitor: Visitor, shop: Shop) -> None:
+def test_user_data_is_escaped_and_wrapped(visitor: Visitor, shop: Shop) -> None:
     text = "<img src=x><b>bold</b>&amp;" + "W" * 120
     run = shop.dead_letter(text, text)
     job = shop.get(f"executions/{run}")["job_id"]
@@ -112,7 +112,7 @@ def test_the_keyboard_reaches_search_ribbon_and_graph(visitor: Visitor, shop: Sh
 
 
 @pytest.mark.parametrize("screen", ["desktop"])
-def test_a_list_grows_by_itself_and_keeps_focus_and_selection(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_a_list_refreshes_and_keeps_focus_and_selection(visitor: Visitor, shop: Shop, name: str) -> None:
     jobs = [{"name": f"{name}-{number:02}", "handler": "idle", "run_at": from_now(days=9)} for number in range(50)]
     shop.call("POST", "jobs:batch-create", jobs=jobs)
     visitor.open(shop.url, f"jobs?q={name}&order=NEWEST")

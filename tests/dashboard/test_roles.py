@@ -94,7 +94,7 @@ def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, t
         visitor.sees(page, "needs a role for all namespaces")
 
 
-def test_a_proxy_signs_people_in_and_each_gets_the_actions_of_the_role(visitor: Visitor, teams: Teams) -> None:
+def test_users_behind_a_proxy_get_the_actions_of_their_role(visitor: Visitor, teams: Teams) -> None:
     def arrive(person: str, view: str) -> None:
         visitor.page.goto("about:blank")
         visitor.page.set_extra_http_headers({HEADER: person})

@@ -4,7 +4,7 @@ from raftsched.api.http.dashboard import DIRECTORY
 from tests.dashboard.tools import HERE, check_style, check_types
 
 
-def test_types_hold_and_calls_match_the_openapi_document() -> None:
+def test_types_check_and_calls_match_the_openapi_document() -> None:
     assert check_types() == ""
 
 
@@ -12,7 +12,7 @@ def test_biome_finds_nothing() -> None:
     assert check_style() == ""
 
 
-def test_files_say_their_job_and_are_short() -> None:
+def test_files_start_with_a_comment_and_are_short() -> None:
     texts = {path: path.read_text() for path in DIRECTORY.rglob("*") if path.suffix in (".js", ".css")}
     assert [
         path for path, text in texts.items() if not text.startswith(("// ", "/* ")) or text.count("\n") >= 500
