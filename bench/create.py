@@ -23,7 +23,7 @@ from bench import hot_bucket
 from bench.latency import create_latencies_ms, job_due_at
 from bench.support.hot_jobs import create_jobs
 from bench.support.machine import describe_run
-from bench.support.measure import spread_ms, take_snapshot, used_between
+from bench.support.measure import percentiles_ms, take_snapshot, used_between
 from raftsched.client import Client
 from raftsched.v1 import job_pb2, job_pb2_grpc
 from tests.cluster.harness import Cluster
@@ -98,7 +98,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> dict[str, Any]:
         single = {}
         for name, number in (("at_leader", leader), ("at_follower", follower)):
             create_latencies_ms(cluster.node(number), WARM_UP)
-            single[name] = spread_ms(create_latencies_ms(cluster.node(number), arguments.creates))
+            single[name] = percentiles_ms(create_latencies_ms(cluster.node(number), arguments.creates))
         addresses = list(cluster.addresses.values())
         many = {
             name: asyncio.run(create(addresses, arguments.callers, arguments.seconds))
@@ -115,7 +115,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> dict[str, Any]:
             name: {
                 "number": arguments.callers,
                 "per_s": round(len(durations) / arguments.seconds),
-                "create_ms": spread_ms(durations),
+                "create_ms": percentiles_ms(durations),
             }
             for name, durations in many.items()
         },

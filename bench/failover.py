@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.support.machine import describe_run
-from bench.support.measure import spread_ms
+from bench.support.measure import percentiles_ms
 from raftsched.v1 import job_pb2
 from tests.checker import Kind, Report, Run
 from tests.cluster.harness import Cluster
@@ -42,8 +42,8 @@ AHEAD_BATCH_MS = 1_000
 # Between creates of jobs that are due now.
 CREATE_EVERY_S = 0.05
 # From when the cluster is whole to the next kill, at random.
-SHORTEST_PEACE_S = 0.3
-LONGEST_PEACE_S = 2.5
+MIN_KILL_DELAY_S = 0.3
+MAX_KILL_DELAY_S = 2.5
 
 
 class Load:
@@ -106,7 +106,7 @@ def wait_caught_up(cluster: Cluster, number: int) -> None:
 
 def kill_leader(cluster: Cluster, rng: random.Random) -> dict[str, int]:
     """Once, at a random moment; returns when the cluster is whole again."""
-    sleep_while("peace before the next kill", rng.uniform(SHORTEST_PEACE_S, LONGEST_PEACE_S))
+    sleep_while("peace before the next kill", rng.uniform(MIN_KILL_DELAY_S, MAX_KILL_DELAY_S))
     leader = cluster.leader()
     in_flight = leases_in_flight(cluster)
     killed_ms = now_ms()
@@ -167,10 +167,10 @@ def run(kills: int, workers: int, seed: int, directory: Path) -> dict[str, Any]:
         "kills": kills,
         "seed": seed,
         "workers": workers,
-        "first_dispatch_after_kill_ms": spread_ms(dispatches),
-        "new_leader_after_kill_ms": spread_ms(kill["new_leader_after_ms"] for kill in done),
-        "whole_after_kill_ms": spread_ms(kill["whole_after_ms"] for kill in done),
-        "create_ms": spread_ms(load.create_ms),
+        "first_dispatch_after_kill_ms": percentiles_ms(dispatches),
+        "new_leader_after_kill_ms": percentiles_ms(kill["new_leader_after_ms"] for kill in done),
+        "whole_after_kill_ms": percentiles_ms(kill["whole_after_ms"] for kill in done),
+        "create_ms": percentiles_ms(load.create_ms),
         "create_errors": failed_creates,
         **verdict(report, sum(kill["leases_in_flight"] for kill in done)),
     }

@@ -7,14 +7,14 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.support.fill import Registry, give_state
+from bench.support.fill import Registry, copy_store_to_nodes
 from bench.support.machine import describe_run
 from bench.support.measure import take_snapshot, used_between
 from tests.cluster.harness import Cluster
 
 # Of one core, all nodes together.
 BOUND_PERCENT = 2.0
-SETTLE_S = 5.0
+WARM_UP_S = 5.0
 LATER_MS = 30 * 86_400_000
 
 
@@ -33,7 +33,7 @@ def register(cluster: Cluster, jobs: int, directory: Path) -> None:
         registry.add(jobs, later_ms=registry.now_ms + LATER_MS)
     finally:
         registry.close()
-    give_state(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
+    copy_store_to_nodes(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
 
 
 def main() -> int:
@@ -58,7 +58,7 @@ def main() -> int:
             cluster.start()
             for number in range(arguments.workers):
                 cluster.start_worker(f"worker-{number + 1}")
-            time.sleep(SETTLE_S)
+            time.sleep(WARM_UP_S)
             used = idle_percent(cluster, arguments.seconds)
         finally:
             cluster.close()

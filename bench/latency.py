@@ -13,7 +13,7 @@ import uuid
 from pathlib import Path
 
 from bench.support.machine import describe_run
-from bench.support.measure import spread_ms
+from bench.support.measure import percentiles_ms
 from bench.support.worker_log import read_starts
 from raftsched.v1 import job_pb2
 from tests.cluster.api import Node
@@ -88,13 +88,13 @@ def main() -> int:
             delays = start_delays_ms(cluster, due_ms)
         finally:
             cluster.close()
-    starts = spread_ms(delays)
-    create = spread_ms(at_leader)
+    starts = percentiles_ms(delays)
+    create = percentiles_ms(at_leader)
     result = {
         "benchmark": "latency",
         **describe_run(),
         "nodes": arguments.nodes,
-        "create_ms": {"at_leader": create, "at_follower": spread_ms(at_follower), "aim_p50": CREATE_P50_AIM_MS},
+        "create_ms": {"at_leader": create, "at_follower": percentiles_ms(at_follower), "aim_p50": CREATE_P50_AIM_MS},
         "start_after_due_ms": {**starts, "count": len(delays), "aim_p99": START_P99_AIM_MS},
         "early_starts": sum(delay < 0 for delay in delays),
         "aims_met": create["p50"] <= CREATE_P50_AIM_MS

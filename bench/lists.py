@@ -90,14 +90,14 @@ async def first_page(api: Api, method: MethodDescriptor, fields: dict[str, Any])
     try:
         for _ in range(REPEATS):
             began_s = loop.time()
-            answer = await call(request)
+            response = await call(request)
             took_s.append(loop.time() - began_s)
     except AioRpcError as error:
         return {"error": error.details()}
     finally:
         timer.cancel()
     block_s = max(later - earlier for earlier, later in pairwise([*beats_s, loop.time()]))
-    page: Any = GetMessageClass(method.output_type).FromString(answer)
+    page: Any = GetMessageClass(method.output_type).FromString(response)
     return {
         "first_ms": round(took_s[0] * 1000, 1),
         "median_ms": round(median(took_s) * 1000, 1),

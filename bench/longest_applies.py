@@ -85,7 +85,7 @@ def cancel_root_of_workflow(bench: Bench) -> int:
     root = workflow(bench, tree())
     bench.measure()
     bench.do(command_pb2.CancelJob(job=root))
-    bench.pass_all()
+    bench.finish_dependency_work()
     return limits.WORKFLOW_MAX_NODES
 
 
@@ -97,7 +97,7 @@ def root_of_workflow_fails(bench: Bench) -> int:
     leased = bench.lease(session)
     bench.measure()
     bench.do(fail(leased))
-    bench.pass_all()
+    bench.finish_dependency_work()
     return limits.WORKFLOW_MAX_NODES
 
 
@@ -109,7 +109,7 @@ def first_layer_of_dense_workflow_fails(bench: Bench) -> int:
     leased = bench.lease(session)
     bench.measure()
     bench.do(fail(leased))
-    bench.pass_all()
+    bench.finish_dependency_work()
     return sum(map(len, layers()))
 
 
@@ -122,7 +122,7 @@ def workflow_of_500_ways_succeeds(bench: Bench) -> int:
     bench.fire(1)
     for _ in range(3):
         bench.do(ack([bench.lease(session)]))
-        bench.pass_all()
+        bench.finish_dependency_work()
     return 600
 
 
@@ -130,7 +130,7 @@ def _fired(bench: Bench, count: int = FIRE_LIMIT, *, late_ms: int = 0, **setting
     bench.create(count, bench.now_ms, **settings)
     bench.now_ms += late_ms
     bench.measure()
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     return count
 
 
@@ -160,7 +160,7 @@ def fire_into_overlap_queues(bench: Bench) -> int:
     bench.fire(FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     return FIRE_LIMIT
 
 
@@ -173,11 +173,11 @@ def fire_with_start_deadlines_over(bench: Bench) -> int:
 def fire_replacing_leased(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(FIRE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     bench.lease_all(session, FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     return FIRE_LIMIT
 
 
@@ -188,12 +188,12 @@ def fire_replacing_leased_of_one_block(bench: Bench) -> int:
     bench.create(8_000, bench.now_ms)
     while (due_ms := bench.machine.next_due_ms(range(32))) is not None and due_ms <= bench.now_ms:
         bench.fire(1)
-    held = 0
-    while held < 10_000:
-        held += len(bench.lease(session, 10_000).executions)
+    leased_count = 0
+    while leased_count < 10_000:
+        leased_count += len(bench.lease(session, 10_000).executions)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     return FIRE_LIMIT
 
 
@@ -206,7 +206,7 @@ def fire_replacing_many_each(bench: Bench) -> int:
             bench.do(command_pb2.TriggerJob(job=job, ignore_overlap=True))
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     return 200 * 100
 
 
@@ -225,7 +225,7 @@ def lease_as_much_as_fits(bench: Bench) -> int:
 def lease_as_much_as_fits_that_is_too_late(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(10_000, bench.now_ms, start_deadline_ms=1_000)
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     bench.now_ms += MINUTE_MS
     bench.measure()
     while bench.machine.ready_by_queue[QUEUE]:
@@ -251,7 +251,7 @@ def lease_10000_lanes(bench: Bench) -> int:
 
 @case
 def ack_10000(bench: Bench) -> int:
-    _, blocks = bench.hold(10_000)
+    _, blocks = bench.create_and_lease(10_000)
     bench.measure()
     bench.do(ack(blocks))
     return 10_000
@@ -259,7 +259,7 @@ def ack_10000(bench: Bench) -> int:
 
 @case
 def ack_of_jobs_that_pause_after_failures(bench: Bench) -> int:
-    _, blocks = bench.hold(10_000, pause_after_failures=3)
+    _, blocks = bench.create_and_lease(10_000, pause_after_failures=3)
     bench.measure()
     bench.do(ack(blocks))
     return 10_000
@@ -269,10 +269,10 @@ def ack_of_jobs_that_pause_after_failures(bench: Bench) -> int:
 def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(LEASE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=10)
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     blocks = bench.lease_all(session, LEASE_LIMIT)
     bench.now_ms += MINUTE_MS
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     bench.measure()
     bench.do(ack(blocks))
     return LEASE_LIMIT
@@ -280,15 +280,15 @@ def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
 
 @case
 def fail_1000(bench: Bench) -> int:
-    _, blocks = bench.hold(1_000)
+    _, blocks = bench.create_and_lease(1_000)
     bench.measure()
     bench.do(fail(blocks[0]))
     return 1_000
 
 
 @case
-def fail_1000_for_good(bench: Bench) -> int:
-    _, blocks = bench.hold(1_000, max_attempts=1)
+def fail_1000_permanently(bench: Bench) -> int:
+    _, blocks = bench.create_and_lease(1_000, max_attempts=1)
     bench.measure()
     bench.do(fail(blocks[0]))
     return 1_000
@@ -296,7 +296,7 @@ def fail_1000_for_good(bench: Bench) -> int:
 
 @case
 def release_10000(bench: Bench) -> int:
-    _, blocks = bench.hold(10_000)
+    _, blocks = bench.create_and_lease(10_000)
     bench.measure()
     release = command_pb2.Release()
     for block in blocks:
@@ -307,44 +307,44 @@ def release_10000(bench: Bench) -> int:
 
 @case
 def run_timeout_of_10000(bench: Bench) -> int:
-    bench.hold(10_000, run_timeout_ms=1_000)
+    bench.create_and_lease(10_000, run_timeout_ms=1_000)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 10_000
 
 
 @case
 def session_with_10000_expires(bench: Bench) -> int:
-    bench.hold(MAX_FREE_CREDIT, ttl_ms=1_000)
+    bench.create_and_lease(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return MAX_FREE_CREDIT
 
 
 @case
 def ten_sessions_with_10000_each_expire(bench: Bench) -> int:
     for _ in range(10):
-        bench.hold(MAX_FREE_CREDIT, ttl_ms=1_000)
+        bench.create_and_lease(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 10 * MAX_FREE_CREDIT
 
 
 @case
 def session_with_10000_is_closed(bench: Bench) -> int:
-    session, _ = bench.hold(MAX_FREE_CREDIT)
+    session, _ = bench.create_and_lease(MAX_FREE_CREDIT)
     bench.measure()
     bench.do(command_pb2.CloseSession(session=session))
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return MAX_FREE_CREDIT
 
 
 @case
 def grants_of_10000_never_arrived(bench: Bench) -> int:
-    session, _ = bench.hold(MAX_FREE_CREDIT)
+    session, _ = bench.create_and_lease(MAX_FREE_CREDIT)
     bench.now_ms += MINUTE_MS
     bench.measure()
     renew = command_pb2.Renew(grant_timeout_ms=5_000)
@@ -363,19 +363,19 @@ def start_deadlines(bench: Bench) -> int:
         overlap_limit=10,
         start_deadline_ms=1_000,
     )
-    bench.fire_until_quiet()
+    bench.fire_until_idle()
     bench.now_ms += MINUTE_MS
     bench.measure()
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 10_000
 
 
 @case
 def replay_dead_letters(bench: Bench) -> int:
-    buried = bench.bury(limits.REPLAY_MAX_EXECUTIONS)
+    dead_letters = bench.create_dead_letters(limits.REPLAY_MAX_EXECUTIONS)
     bench.measure()
-    bench.do(command_pb2.ReplayDeadLetters(executions=struct.pack(f">{len(buried)}Q", *buried)))
-    return len(buried)
+    bench.do(command_pb2.ReplayDeadLetters(executions=struct.pack(f">{len(dead_letters)}Q", *dead_letters)))
+    return len(dead_letters)
 
 
 @case
@@ -410,13 +410,13 @@ def delete_job_with_a_long_history(bench: Bench) -> int:
         bench.do(ack([block]))
     bench.measure()
     bench.do(command_pb2.DeleteJob(job=job))
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 5_000
 
 
 @case
 def reclaim(bench: Bench) -> int:
-    _, blocks = bench.hold(10_000)
+    _, blocks = bench.create_and_lease(10_000)
     bench.do(ack(blocks))
     bench.now_ms += DAY_MS
     bench.measure()
@@ -437,16 +437,16 @@ def cron(bench: Bench, count: int, ticks_ms: Sequence[int]) -> None:
 
 
 @case
-def stamp_starved(bench: Bench) -> int:
+def extend_ticks_of_waiting_jobs(bench: Bench) -> int:
     ticks_ms = [START_MS + MINUTE_MS * number for number in range(1, 3)]
     cron(bench, 10_000, ticks_ms)
     for _ in range(3):
         bench.now_ms += MINUTE_MS
-        bench.fire_until_quiet()
+        bench.fire_until_idle()
     bench.measure()
     following = [ticks_ms[-1] + MINUTE_MS * number for number in range(1, 65)]
     bench.do(command_pb2.ExtendTicks(schedule=1, after_ms=ticks_ms[-1], ticks_ms=following))
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 10_000
 
 
@@ -462,7 +462,7 @@ def restamp(bench: Bench) -> int:
             schedule=1, replaced=command_pb2.TickRules(), after_ms=START_MS, ticks_ms=other, rules=rules
         )
     )
-    bench.tick_until_quiet()
+    bench.tick_until_idle()
     return 10_000
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import NODE, QUEUE, START_MS
-from bench.support.measure import spread_ms
+from bench.support.measure import percentiles_ms
 from bench.support.single_machine import Bench, ack, profile
 from raftsched.dispatch.fire_loop import FireLoop
 from raftsched.dispatch.lease_loop import LeaseLoop
@@ -37,7 +37,7 @@ CREDIT = 4_000
 COMMIT_EVERY = 200_000
 # With three nodes on two cores.
 COMMANDS_FACTOR = 1.5
-PUMPS_FACTOR = 0.5
+LOOPS_FACTOR = 0.5
 
 
 class Clock:
@@ -51,7 +51,7 @@ class Clock:
 
     def monotonic(self) -> float:
         cpu_s, commands_s = time.process_time() - self._began_s, self._bench.total_s
-        return COMMANDS_FACTOR * commands_s + PUMPS_FACTOR * (cpu_s - commands_s) + self._skipped_s
+        return COMMANDS_FACTOR * commands_s + LOOPS_FACTOR * (cpu_s - commands_s) + self._skipped_s
 
     def wall_ms(self) -> int:
         return T_MS - 1_000 + int(self.monotonic() * 1_000)
@@ -149,7 +149,7 @@ def run(jobs: int, limit: int) -> dict[str, Any]:
         return {
             "jobs_of_a": jobs,
             "limit_of_a": limit,
-            "late_ms_of_b": spread_ms(running.late_ms),
+            "late_ms_of_b": percentiles_ms(running.late_ms),
             "fires": running.fires,
             "cpu_s_of_commands": round(bench.total_s, 1),
         }

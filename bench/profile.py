@@ -65,7 +65,7 @@ class Recorder:
         return (self._directory / f"{role}.raw").read_text()
 
     @contextmanager
-    def beside(self, cluster: Cluster) -> Iterator[None]:
+    def during_drain(self, cluster: Cluster) -> Iterator[None]:
         pids = roles(cluster)
         before = {role: thread_cpu(pid) for role, pid in pids.items()}
         recording = [self._start(role, pid) for role, pid in pids.items()]
@@ -79,15 +79,15 @@ class Recorder:
                 process.wait(60)
 
     def _start(self, role: str, pid: int) -> subprocess.Popen[bytes]:
-        said = self._directory / f"{role}.log"
+        log_path = self._directory / f"{role}.log"
         command = [str(self._program), "record", f"--pid={pid}", "--native", "--threads", "--format=raw"]
         command += [f"--rate={SAMPLES_PER_S}", f"--output={self._directory / f'{role}.raw'}"]
-        with said.open("wb") as log:
+        with log_path.open("wb") as log:
             process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True)
 
         def samples() -> bool:
-            assert process.poll() is None, f"py-spy cannot look into the {role}: {said.read_text()}"
-            return "Sampling" in said.read_text(errors="replace")
+            assert process.poll() is None, f"py-spy cannot look into the {role}: {log_path.read_text()}"
+            return "Sampling" in log_path.read_text(errors="replace")
 
         until(samples, f"py-spy samples the {role}")
         return process
@@ -113,7 +113,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="raftsched-profile-", dir=arguments.data) as name:
         directory = Path(name)
         recorder = Recorder(program, directory)
-        drain = measure_drain(arguments, directory, recorder.beside)
+        drain = measure_drain(arguments, directory, recorder.during_drain)
         costs, waits_us = {}, {}
         for role, threads in recorder.cpu.items():
             samples, executions = list(parse_samples(recorder.samples(role))), executions_of(role, arguments)

@@ -21,7 +21,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.support.fill import QUEUE, Due, Registry, claim
+from bench.support.fill import QUEUE, Due, Registry, write_identity
 from bench.support.machine import describe_run
 from bench.support.measure import bytes_on_disk
 from bench.support.memory import memory_of
@@ -114,7 +114,7 @@ def drain(registry: Registry, due: int, due_ms: int) -> dict[str, float]:
 def restarts_s(directory: Path, data_dir: Path) -> dict[str, Any]:
     """How long a node takes from the start of its process until it serves, on this state: when it has no log yet, and
     killed and started again; and what memory it has of its own then. The state is left without a log."""
-    claim(data_dir, 1)
+    write_identity(data_dir, 1)
     cluster = Cluster(directory, nodes=1, session_ttl_ms=10_000, machines={1: Machine(data_dir=data_dir)})
     try:
         first_s = seconds_to_serve(cluster)

@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from bench.support.fill import BATCH, QUEUE, Due, Registry, give_state
+from bench.support.fill import BATCH, QUEUE, Due, Registry, copy_store_to_nodes
 from bench.support.machine import describe_run
-from bench.support.measure import spread_ms
+from bench.support.measure import percentiles_ms
 from raftsched.client import SyncClient
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, SessionOpened
@@ -71,7 +71,7 @@ def replay(cluster: Cluster, client: SyncClient, *, kill_leader: bool) -> dict[s
         "replayed": action["changed"],
         "seconds": round(seconds, 1),
         "per_second": round(action["changed"] / seconds),
-        "fresh_start_delay_ms": spread_ms(delays_ms) if delays_ms else None,
+        "fresh_start_delay_ms": percentiles_ms(delays_ms) if delays_ms else None,
     }
 
 
@@ -89,7 +89,9 @@ def main() -> int:
             Path(directory) / "cluster", nodes=3, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
         )
         try:
-            give_state(Path(directory) / "store", {number: cluster.data_dir(number) for number in cluster.nodes})
+            copy_store_to_nodes(
+                Path(directory) / "store", {number: cluster.data_dir(number) for number in cluster.nodes}
+            )
             cluster.start().start_worker("worker-1")
             with SyncClient([*cluster.addresses.values()]) as client:
                 measured = replay(cluster, client, kill_leader=arguments.kill_leader)

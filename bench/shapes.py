@@ -56,7 +56,7 @@ def checked(name: str, result: Result) -> Result:
     return result
 
 
-def in_turns(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+def run_interleaved(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     """Plain jobs run once a round."""
     runs: dict[str, list[Result]] = {name: [] for name in ("plain", *names)}
     for _ in range(rounds):
@@ -66,7 +66,7 @@ def in_turns(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     return {name: summary(name, results, [plain_per_s] * rounds) for name, results in runs.items()}
 
 
-def in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+def run_in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     """Plain jobs run just before each shape."""
     runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in names}
     for _ in range(rounds):
@@ -77,7 +77,7 @@ def in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     return {name: summary(name, results, rates) | {"plain_per_s": rates} for name, (results, rates) in runs.items()}
 
 
-def against_release(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+def compare_with_release(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     """Each shape runs on the previous release just before. `of_plain` refers to that release's plain jobs."""
     runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in ("plain", *names)}
     for _ in range(rounds):
@@ -119,7 +119,7 @@ def main() -> None:
     names = arguments.shapes or list(SHAPES)
     if (arguments.pairs or arguments.release) and (observers := [name for name in names if name in OBSERVERS]):
         parser.error(f"pairs do not go with {observers[0]}, whose observers would slow both drains")
-    measure = against_release if arguments.release else in_pairs if arguments.pairs else in_turns
+    measure = compare_with_release if arguments.release else run_in_pairs if arguments.pairs else run_interleaved
     shapes = measure(names, arguments.jobs, arguments.rounds)
     text = json.dumps({"benchmark": "shapes", **describe_run(None), "shapes": shapes}, indent=2)
     arguments.out.write_text(text + "\n")

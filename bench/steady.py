@@ -23,10 +23,10 @@ from typing import Any
 import numpy as np
 
 from bench.support.drain_curve import draw
-from bench.support.drain_statistics import Numbers, spread
+from bench.support.drain_statistics import Numbers, percentiles
 from bench.support.machine import describe_run
 from bench.support.measure import bytes_on_disk, environments, take_snapshot, used_between
-from bench.support.memory import own_bytes
+from bench.support.memory import private_bytes
 from bench.support.pages import pages_of
 from bench.support.trend import growth_per_minute
 from bench.support.worker_log import start_columns
@@ -103,7 +103,7 @@ def sample(cluster: Cluster) -> dict[str, float]:
     """Of all nodes together: memory beyond the page cache, and what is on disk."""
     result = {"own_mib": 0.0, "log_mib": 0.0, "log_free_mib": 0.0, "store_mib": 0.0, "store_free_mib": 0.0}
     for number, process in cluster.nodes.items():
-        result["own_mib"] += own_bytes(process.pid) / MIB
+        result["own_mib"] += private_bytes(process.pid) / MIB
         for environment in environments(cluster.data_dir(number)):
             kind = "log" if "log" in environment.name else "store"
             pages = pages_of(environment)
@@ -139,7 +139,7 @@ def growth(samples: Sequence[dict[str, float]]) -> dict[str, Any]:
     return result
 
 
-def occurrences(scheduled_ms: Numbers, from_ms: int, to_ms: int, rate: int, created_due_ms: Sequence[int]) -> int:
+def count_missing(scheduled_ms: Numbers, from_ms: int, to_ms: int, rate: int, created_due_ms: Sequence[int]) -> int:
     """How many occurrences of the time in between are missing among the starts; negative when some ran twice."""
     inside = (scheduled_ms >= from_ms) & (scheduled_ms < to_ms)
     created = sum(from_ms <= due_ms < to_ms for due_ms in created_due_ms)
@@ -183,14 +183,14 @@ def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any],
         **{name: getattr(arguments, name) for name in ("nodes", "workers", "minutes", "rate", "creates_per_s")},
         "executions": executions,
         "executions_per_s": round(executions / ((to_ms - from_ms) / 1_000)),
-        "missing": occurrences(scheduled_ms, from_ms, to_ms, arguments.rate, creator.due_ms),
-        "start_delay_ms": spread(delays_ms),
+        "missing": count_missing(scheduled_ms, from_ms, to_ms, arguments.rate, creator.due_ms),
+        "start_delay_ms": percentiles(delays_ms),
         "start_delay_p99_ms_by_minute": [
-            spread(delays_ms[minute == number])["p99"] for number in range(math.ceil(arguments.minutes))
+            percentiles(delays_ms[minute == number])["p99"] for number in range(math.ceil(arguments.minutes))
         ],
         "early_starts": int((delays_ms < 0).sum()),
         "created": len(creator.create_ms),
-        "create_ms": spread(np.array(creator.create_ms)),
+        "create_ms": percentiles(np.array(creator.create_ms)),
         "growth": growth(samples),
         "cpu_percent_of_a_core": {
             name: round(100 * reading.cpu_s / ((to_ms - from_ms) / 1_000), 1) for name, reading in used.items()
@@ -243,7 +243,7 @@ def main() -> int:
     shown = ("own_mib", "log_mib", "store_free_mib")
     curves = {name: [(one["second"], one[name]) for one in samples] for name in shown}
     title = f"{arguments.rate:,} executions/s"
-    draw(files.with_suffix(".png"), title, curves, across="seconds", up="MiB, all nodes together")
+    draw(files.with_suffix(".png"), title, curves, x_label="seconds", y_label="MiB, all nodes together")
     print(json.dumps({name: value for name, value in document.items() if name != "samples"}, indent=2))
     return 0 if document["aims_met"] else 1
 

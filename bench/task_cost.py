@@ -22,7 +22,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.client import Context, JobSpec, Worker
 
 _START_WITHIN_S = 60.0
-_LOOK_EVERY_S = 0.02
+_POLL_INTERVAL_S = 0.02
 
 
 @dataclass
@@ -76,7 +76,7 @@ async def drain_us(app: Worker, spec: JobSpec, jobs: int) -> float:
     serving = asyncio.create_task(app.serve())
     await asyncio.sleep(0)
     while app.stats.confirmed < jobs:  # noqa: ASYNC110
-        await asyncio.sleep(_LOOK_EVERY_S)
+        await asyncio.sleep(_POLL_INTERVAL_S)
     used_s = time.process_time() - began_s
     assert app.stats.succeeded == jobs, app.stats
     app.stop()

@@ -24,8 +24,8 @@ from raftsched.node.open_files import raise_open_files_limit
 from tests.cluster.harness import Cluster
 
 USUAL_SIZES = {"due_jobs": 2_000_000, "workers": 1_000, "queues": 10_000, "history": 100_000, "payloads": 10_000}
-ON_A_NODE = {"workers": ten_times_node.workers, "queues": ten_times_node.queues}
-ON_A_MACHINE = {
+NODE_CASES = {"workers": ten_times_node.workers, "queues": ten_times_node.queues}
+STATE_MACHINE_CASES = {
     "due_jobs": ten_times_state.due_jobs,
     "history": ten_times_state.history,
     "payloads": ten_times_state.payloads,
@@ -38,12 +38,12 @@ MOST_GROWTH_PER_UNIT = 2.0
 def run(case: str, size: int, data: Path | None) -> dict[str, Any]:
     """Runs a case once, and removes its data."""
     with tempfile.TemporaryDirectory(prefix="raftsched-ten-times-", dir=data) as directory:
-        if case in ON_A_MACHINE:
-            return measure(ON_A_MACHINE[case](Path(directory), size), size, os.getpid())
+        if case in STATE_MACHINE_CASES:
+            return measure(STATE_MACHINE_CASES[case](Path(directory), size), size, os.getpid())
         # Sessions outlast the run, so that heartbeats can be measured by themselves.
         with closing(Cluster(Path(directory), nodes=1, session_ttl_ms=HOUR_MS)) as cluster:
             cluster.start()
-            return measure(ON_A_NODE[case](cluster.addresses[1], size), size, cluster.nodes[1].pid)
+            return measure(NODE_CASES[case](cluster.addresses[1], size), size, cluster.nodes[1].pid)
 
 
 def measure(stages: Iterator[str], size: int, pid: int) -> dict[str, Any]:

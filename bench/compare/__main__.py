@@ -36,7 +36,7 @@ def mixed_load(jobs: int) -> MixedLoad:
     return MixedLoad(due=jobs, registered=4 * jobs)
 
 
-def run_own(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
+def run_raftsched(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
     """The same with raftsched, in processes of its own. Raises RuntimeError."""
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as directory:
         if arguments.midnight:
@@ -58,7 +58,7 @@ def run_peer(name: str, jobs: int, arguments: argparse.Namespace) -> dict[str, A
     peer.install()
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-", ignore_cleanup_errors=True) as directory:
         mixed = mixed_load(jobs) if arguments.midnight else None
-        load = Load(jobs, arguments.workers, arguments.lead_s, arguments.patience_s, mixed)
+        load = Load(jobs, arguments.workers, arguments.lead_s, arguments.timeout_s, mixed)
         return measure(peer, load, Path(directory))
 
 
@@ -76,17 +76,17 @@ def describe(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
 
 def rounds(names: list[str], arguments: argparse.Namespace) -> Iterator[tuple[int, str, dict[str, Any]]]:
     """(round, system, result or error) of every run, as it ends."""
-    impossible: set[str] = set()
+    uninstallable: set[str] = set()
     for number in range(1, arguments.runs + 1):
         for name in names:
-            if name in impossible:
+            if name in uninstallable:
                 continue
             slow = name != OWN and PEERS[name].is_slow
             jobs = min(arguments.jobs, arguments.slow_jobs) if slow else arguments.jobs
             try:
-                result = run_own(jobs, arguments) if name == OWN else run_peer(name, jobs, arguments)
+                result = run_raftsched(jobs, arguments) if name == OWN else run_peer(name, jobs, arguments)
             except CannotInstall as error:
-                impossible.add(name)
+                uninstallable.add(name)
                 result = {"error": f"could not be installed: {error}"}
             except (RuntimeError, AssertionError) as error:
                 result = {"error": f"round {number} failed: {error}"}
@@ -108,10 +108,10 @@ def main() -> int:
     arguments = parser.parse_args()
     # Ended from outside, it stops what it started all the same.
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))
-    able = [OWN, *(name for name, peer in PEERS.items() if peer.can_mix or not arguments.midnight)]
-    names = able if "all" in arguments.system else list(dict.fromkeys(arguments.system))
-    if arguments.midnight and (set(names) - set(able) or (arguments.nodes, arguments.workers) != (3, 2)):
-        parser.error(f"--midnight runs {' and '.join(able)}, with three nodes and two workers")
+    supported = [OWN, *(name for name, peer in PEERS.items() if peer.supports_mixed_workload or not arguments.midnight)]
+    names = supported if "all" in arguments.system else list(dict.fromkeys(arguments.system))
+    if arguments.midnight and (set(names) - set(supported) or (arguments.nodes, arguments.workers) != (3, 2)):
+        parser.error(f"--midnight runs {' and '.join(supported)}, with three nodes and two workers")
 
     systems: dict[str, dict[str, Any]] = {name: {**describe(name, arguments), "each": []} for name in names}
     for number, name, result in rounds(names, arguments):

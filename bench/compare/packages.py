@@ -12,7 +12,7 @@ from pathlib import Path
 
 CACHE_VARIABLE = "RAFTSCHED_BENCH_CACHE"
 # A registry that hangs must not hold up the other peers.
-PATIENCE_S = 600.0
+INSTALL_TIMEOUT_S = 600.0
 
 
 class CannotInstall(Exception):
@@ -44,7 +44,13 @@ def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
     """Raises CannotInstall."""
     try:
         done = subprocess.run(
-            command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=PATIENCE_S
+            command,
+            cwd=cwd,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=INSTALL_TIMEOUT_S,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotInstall(f"{' '.join(command)}: {error}") from error
@@ -53,8 +59,8 @@ def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
         raise CannotInstall(f"{' '.join(command)}: {last}")
 
 
-def _install_once(directory: Path, wanted: Sequence[str]) -> bool:
-    """Whether these are still to be installed; if so the directory is empty. `_installed` says that it is done."""
+def _prepare_install(directory: Path, wanted: Sequence[str]) -> bool:
+    """Whether these are still to be installed; if so the directory is empty. `_record_installed` says that it is done."""
     marker = directory / "installed.txt"
     if marker.exists() and marker.read_text().split() == list(wanted):
         return False
@@ -63,7 +69,7 @@ def _install_once(directory: Path, wanted: Sequence[str]) -> bool:
     return True
 
 
-def _installed(directory: Path, wanted: Sequence[str]) -> None:
+def _record_installed(directory: Path, wanted: Sequence[str]) -> None:
     (directory / "installed.txt").write_text("\n".join(wanted) + "\n")
 
 
@@ -73,20 +79,20 @@ def npm_packages(peer: str, wanted: Sequence[str]) -> Path:
         if shutil.which(tool) is None:
             raise CannotInstall(f"{tool} is not there: install Node.js 20 or newer")
     directory = cache_directory() / f"npm-{peer}"
-    if _install_once(directory, wanted):
+    if _prepare_install(directory, wanted):
         (directory / "package.json").write_text('{"private": true}\n')
         run_tool(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--save-exact", *wanted], directory)
-        _installed(directory, wanted)
+        _record_installed(directory, wanted)
     return directory / "node_modules"
 
 
 def python_packages(peer: str, wanted: Sequence[str]) -> Path:
     """The directory with the commands of a virtual environment of the peer's own. Raises CannotInstall."""
     directory = cache_directory() / f"pip-{peer}"
-    if _install_once(directory, wanted):
+    if _prepare_install(directory, wanted):
         run_tool([sys.executable, "-m", "venv", str(directory)])
         run_tool([str(directory / "bin" / "python"), "-m", "pip", "install", "--quiet", *wanted])
-        _installed(directory, wanted)
+        _record_installed(directory, wanted)
     return directory / "bin"
 
 
@@ -111,7 +117,7 @@ def redis() -> Programs:
 def unpacked(name: str, packages: Sequence[str], programs: str) -> Programs:
     """Debian packages, downloaded and unpacked below the cache directory. Raises CannotInstall."""
     directory = cache_directory() / f"debian-{name}"
-    if _install_once(directory, packages):
+    if _prepare_install(directory, packages):
         for tool in ("apt-get", "dpkg-deb"):
             if shutil.which(tool) is None:
                 raise CannotInstall(f"{name} is not there, and this is no Debian to get it from: install it")
@@ -126,6 +132,6 @@ def unpacked(name: str, packages: Sequence[str], programs: str) -> Programs:
         for archive in sorted(directory.glob("*.deb")):
             run_tool(["dpkg-deb", "--extract", str(archive), str(directory)])
             archive.unlink()
-        _installed(directory, packages)
+        _record_installed(directory, packages)
     libraries = [*directory.glob("usr/lib/*-linux-gnu"), *directory.glob("lib/*-linux-gnu")]
     return Programs(directory / programs, {"LD_LIBRARY_PATH": ":".join(str(path) for path in libraries)})

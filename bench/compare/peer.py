@@ -16,21 +16,21 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from bench.midnight import load as midnight
-from bench.support.measure import read_process, spread_ms
+from bench.support.measure import percentiles_ms, read_process
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
 SCRIPTS = Path(__file__).parent / "scripts"
 
-SETTLE_BEFORE_DUE_S = 1.0
+QUIET_BEFORE_DUE_S = 1.0
 # While handlers are still being called only the size of their notes is looked at; then the server is asked, so that
 # asking costs nothing that would be missing to the peer.
-LOOK_EVERY_S = 0.02
-ASK_EVERY_S = 0.005
+POLL_INTERVAL_S = 0.02
+QUERY_INTERVAL_S = 0.005
 
 
 @dataclass
-class Running:
+class RunProcesses:
     """The processes of one run and where they write."""
 
     directory: Path
@@ -67,7 +67,7 @@ class Peer(ABC):
     # One that needs minutes for what others do in seconds is measured with fewer jobs.
     is_slow: ClassVar[bool] = False
     # Whether its scripts take the jobs of a mixed midnight, from the file that BENCH_MIXED names.
-    can_mix: ClassVar[bool] = False
+    supports_mixed_workload: ClassVar[bool] = False
     worker_settings: ClassVar[Mapping[str, Any]]
     server_settings: ClassVar[Mapping[str, str]]
 
@@ -91,7 +91,7 @@ class Peer(ABC):
         """Once the server runs: tables and the like."""
 
     @abstractmethod
-    def tidy(self) -> None:
+    def run_maintenance(self) -> None:
         """After the jobs were created: what the server would do by itself if they came due later."""
 
     @abstractmethod
@@ -116,15 +116,15 @@ def run_checked(command: Sequence[str], environment: Mapping[str, str]) -> None:
     """Raises RuntimeError with the end of what the command said."""
     done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if done.returncode:
-        said = (done.stdout + done.stderr).decode(errors="replace")[-2_000:]
-        raise RuntimeError(f"{' '.join(command)} ended with status {done.returncode}: {said}")
+        output = (done.stdout + done.stderr).decode(errors="replace")[-2_000:]
+        raise RuntimeError(f"{' '.join(command)} ended with status {done.returncode}: {output}")
 
 
-def noted_starts(directory: Path) -> int:
+def count_starts(directory: Path) -> int:
     return sum(path.stat().st_size for path in directory.glob("*.starts")) // 8
 
 
-def read_noted_starts(directory: Path) -> "array[float]":
+def read_start_times(directory: Path) -> "array[float]":
     starts = array("d")
     for path in sorted(directory.glob("*.starts")):
         starts.frombytes(path.read_bytes())
@@ -138,7 +138,7 @@ class Load:
     jobs: int
     workers: int
     lead_s: float | None
-    patience_s: float
+    timeout_s: float
     mixed: midnight.Load | None = None
 
 
@@ -152,7 +152,7 @@ def write_mixed(load: midnight.Load, path: Path) -> None:
 
 def measure(peer: Peer, load: Load, directory: Path) -> dict[str, Any]:
     """One run, in an empty directory. Whatever it started has ended when it returns."""
-    running = Running(directory)
+    running = RunProcesses(directory)
     running.starts_directory.mkdir()
     peer.start_server(directory / "server")
     try:
@@ -168,7 +168,7 @@ def measure(peer: Peer, load: Load, directory: Path) -> dict[str, Any]:
         peer.stop_server()
 
 
-def _start_workers(peer: Peer, running: Running, workers: int, environment: Mapping[str, str]) -> None:
+def _start_workers(peer: Peer, running: RunProcesses, workers: int, environment: Mapping[str, str]) -> None:
     with (running.directory / "workers.log").open("ab") as log:
         for command in peer.worker_commands(workers):
             worker = subprocess.Popen(
@@ -183,42 +183,42 @@ def _start_workers(peer: Peer, running: Running, workers: int, environment: Mapp
             running.workers.append(worker)
 
 
-def _drain(peer: Peer, running: Running, load: Load, environment: Mapping[str, str]) -> dict[str, Any]:
-    jobs, patience_s = load.jobs, load.patience_s
+def _drain(peer: Peer, running: RunProcesses, load: Load, environment: Mapping[str, str]) -> dict[str, Any]:
+    jobs, timeout_s = load.jobs, load.timeout_s
     registered = load.mixed.registered if load.mixed else jobs
     lead_s = load.lead_s or 10 + registered / peer.slowest_create_per_s
     due_ms = (now_ms() // 1_000 + math.ceil(lead_s)) * 1_000
     began = time.monotonic()
     run_checked([*peer.create_command(), str(jobs), str(due_ms)], environment)
     create_s = time.monotonic() - began
-    peer.tidy()
-    settled_ms = due_ms - SETTLE_BEFORE_DUE_S * 1_000
-    if now_ms() > settled_ms:
+    peer.run_maintenance()
+    quiet_from_ms = due_ms - QUIET_BEFORE_DUE_S * 1_000
+    if now_ms() > quiet_from_ms:
         raise RuntimeError(f"creating took {create_s:.1f} s, too long before the due time: give --lead-s")
-    until(lambda: now_ms() >= settled_ms, "it is almost due", lead_s + 10)
+    until(lambda: now_ms() >= quiet_from_ms, "it is almost due", lead_s + 10)
     pids = [peer.server_pid, *(worker.pid for worker in running.workers)]
     before = sum(read_process(pid).cpu_s for pid in pids)
 
     def all_started() -> bool:
         for worker in running.workers:
             if worker.poll() is not None:
-                said = (running.directory / "workers.log").read_text(errors="replace")[-2_000:]
-                raise RuntimeError(f"a worker of {peer.name} has ended: {said}")
-        return noted_starts(running.starts_directory) >= jobs
+                output = (running.directory / "workers.log").read_text(errors="replace")[-2_000:]
+                raise RuntimeError(f"a worker of {peer.name} has ended: {output}")
+        return count_starts(running.starts_directory) >= jobs
 
-    until(all_started, f"{peer.name} has started all jobs", patience_s, LOOK_EVERY_S)
-    until(peer.is_drained, f"{peer.name} has recorded all completions", patience_s, ASK_EVERY_S)
+    until(all_started, f"{peer.name} has started all jobs", timeout_s, POLL_INTERVAL_S)
+    until(peer.is_drained, f"{peer.name} has recorded all completions", timeout_s, QUERY_INTERVAL_S)
     drain_s = time.time() - due_ms / 1_000
     cpu_s = sum(read_process(pid).cpu_s for pid in pids) - before
     running.stop_workers()
-    starts = read_noted_starts(running.starts_directory)
+    starts = read_start_times(running.starts_directory)
     delays_ms = [start - due_ms for start in starts]
     return {
         "jobs": jobs,
         "create_per_s": round(registered / create_s),
         "drain_s": round(drain_s, 3),
         "drain_per_s": round(jobs / drain_s),
-        "start_delay_ms": spread_ms(delays_ms),
+        "start_delay_ms": percentiles_ms(delays_ms),
         "early_starts": sum(delay < 0 for delay in delays_ms),
         "extra_runs": len(starts) - jobs,
         "cpu_us_per_execution": round(cpu_s / jobs * 1e6, 2),

@@ -30,10 +30,10 @@ class _OnPostgresql(Peer):
         return self._server.pid
 
     def is_drained(self) -> bool:
-        return self._server.ask(f"SELECT EXISTS (SELECT 1 FROM {self.pending})") == "f"
+        return self._server.run_query(f"SELECT EXISTS (SELECT 1 FROM {self.pending})") == "f"
 
-    def tidy(self) -> None:
-        self._server.ask("VACUUM (ANALYZE); SELECT 1")
+    def run_maintenance(self) -> None:
+        self._server.run_query("VACUUM (ANALYZE); SELECT 1")
 
     def stop_server(self) -> None:
         self._server.close()
@@ -57,12 +57,12 @@ class _OnRedis(Peer):
         return self._server.pid
 
     def is_drained(self) -> bool:
-        return not any(self._server.ask(*command.split()) for command in self.pending)
+        return not any(self._server.run_query(*command.split()) for command in self.pending)
 
     def prepare(self, environment: Mapping[str, str]) -> None:
         """Nothing: Redis has no tables."""
 
-    def tidy(self) -> None:
+    def run_maintenance(self) -> None:
         """Nothing: Redis keeps no statistics and no old versions."""
 
     def stop_server(self) -> None:
@@ -92,7 +92,7 @@ class GraphileWorker(_InNode, _OnPostgresql):
     name = "graphile-worker"
     packages = ("graphile-worker@0.18.0",)
     slowest_create_per_s = 10_000
-    can_mix = True
+    supports_mixed_workload = True
     # Completed jobs are deleted. Retries that are not due yet are left out, in its favour.
     pending = "graphile_worker._private_jobs WHERE run_at <= now()"
     worker_settings: ClassVar[Mapping[str, Any]] = {

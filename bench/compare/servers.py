@@ -28,7 +28,7 @@ POSTGRESQL_SETTINGS = {
 # Redis' manual ("Redis persistence") on losing nothing that was confirmed; "noeviction" is what every queue asks for.
 REDIS_SETTINGS = {"appendonly": "yes", "appendfsync": "always", "save": "", "maxmemory-policy": "noeviction"}
 
-_TERM_PATIENCE_S = 30.0
+_STOP_TIMEOUT_S = 30.0
 
 
 def _server_user() -> str | None:
@@ -42,7 +42,7 @@ def _server_user() -> str | None:
 def _stop(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
     process.send_signal(number)
     try:
-        process.wait(_TERM_PATIENCE_S)
+        process.wait(_STOP_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
@@ -77,7 +77,7 @@ class Postgresql:
         self._session: subprocess.Popen[str] | None = None
         self._process = self._start(command)
         try:
-            until(self._answers, f"PostgreSQL serves; see {self._log}", 30.0)
+            until(self._is_ready, f"PostgreSQL serves; see {self._log}", 30.0)
         except BaseException:
             self.close()
             raise
@@ -90,7 +90,7 @@ class Postgresql:
     def pid(self) -> int:
         return self._process.pid
 
-    def ask(self, query: str) -> str:
+    def run_query(self, query: str) -> str:
         """The one value that a query without newlines yields, through a session that stays open."""
         if self._session is None:
             command = [self._programs.path("psql"), "--no-psqlrc", "--quiet", "--tuples-only", "--no-align", self.url]
@@ -114,7 +114,7 @@ class Postgresql:
         # SIGINT is the "fast" shutdown: sessions are ended.
         _stop(self._process, signal.SIGINT)
 
-    def _answers(self) -> bool:
+    def _is_ready(self) -> bool:
         assert self._process.poll() is None, self._log.read_text()[-2_000:]
         command = [self._programs.path("psql"), "--no-psqlrc", "-c", "SELECT 1", self.url]
         environment = {**os.environ, **self._programs.environment}
@@ -171,7 +171,7 @@ class Redis:
             )
         self._socket: socket.socket | None = None
         try:
-            until(self._answers, f"Redis serves; see {self._log}", 30.0)
+            until(self._is_ready, f"Redis serves; see {self._log}", 30.0)
         except BaseException:
             self.close()
             raise
@@ -184,25 +184,25 @@ class Redis:
     def pid(self) -> int:
         return self._process.pid
 
-    def ask(self, *command: str) -> int:
+    def run_query(self, *command: str) -> int:
         """The answer to a command that answers with a number."""
         if self._socket is None:
             self._socket = socket.create_connection(("127.0.0.1", self.port))
         self._socket.sendall(" ".join(command).encode() + b"\r\n")
-        answer = b""
-        while not answer.endswith(b"\r\n"):
-            answer += self._socket.recv(4_096)
-        assert answer.startswith(b":"), answer
-        return int(answer[1:])
+        response = b""
+        while not response.endswith(b"\r\n"):
+            response += self._socket.recv(4_096)
+        assert response.startswith(b":"), response
+        return int(response[1:])
 
     def close(self) -> None:
         if self._socket is not None:
             self._socket.close()
         _stop(self._process, signal.SIGTERM)
 
-    def _answers(self) -> bool:
+    def _is_ready(self) -> bool:
         assert self._process.poll() is None, self._log.read_text()[-2_000:]
         try:
-            return self.ask("DBSIZE") == 0
+            return self.run_query("DBSIZE") == 0
         except ConnectionRefusedError:
             return False

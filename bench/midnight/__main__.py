@@ -29,7 +29,7 @@ def measure(load: Load, arguments: argparse.Namespace, *, protected: bool = Fals
         )
 
 
-def protected_in_turns(load: Load, arguments: argparse.Namespace) -> dict[str, Any]:
+def compare_protected(load: Load, arguments: argparse.Namespace) -> dict[str, Any]:
     """A protected run counts against the open run of its round. The two take turns at going first."""
     runs = []
     for number in range(arguments.rounds):
@@ -40,7 +40,7 @@ def protected_in_turns(load: Load, arguments: argparse.Namespace) -> dict[str, A
     return summary(load, runs, against="open")
 
 
-def in_turns(loads: Sequence[Load], arguments: argparse.Namespace) -> list[dict[str, Any]]:
+def run_interleaved(loads: Sequence[Load], arguments: argparse.Namespace) -> list[dict[str, Any]]:
     """Each round runs every load. A run counts against the run of plain jobs before it."""
     plain = hot_bucket.parse([f"--jobs={PLAIN_JOBS}", f"--python={arguments.plain_python or arguments.python}"])
     runs: list[list[dict[str, Any]]] = [[] for _ in loads]
@@ -78,9 +78,9 @@ def main() -> None:
     parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in bench/results")
     arguments = parser.parse_args()
     if arguments.protected:
-        name, loads = "midnight_protected", [protected_in_turns(load, arguments) for load in loads_of(arguments)]
+        name, loads = "midnight_protected", [compare_protected(load, arguments) for load in loads_of(arguments)]
     else:
-        name, loads = "midnight", in_turns(loads_of(arguments), arguments)
+        name, loads = "midnight", run_interleaved(loads_of(arguments), arguments)
     text = json.dumps({"benchmark": name, **describe_run(None), "loads": loads}, indent=2)
     (arguments.out or hot_bucket.RESULTS / f"{name}.json").write_text(text + "\n")
     print(text)

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from bench.midnight.load import TENANT_LIMITS, Load
-from bench.support.drain import SAMPLE_EVERY_S, SETTLE_BEFORE_DUE_S, completed, costs, node_pids
-from bench.support.measure import spread_ms, take_snapshot
+from bench.support.drain import QUIET_BEFORE_DUE_S, SAMPLE_EVERY_S, completed, costs, node_pids
+from bench.support.measure import percentiles_ms, take_snapshot
 from bench.support.memory import PeakWatch
 from bench.support.worker_log import read_confirmations, start_columns
 from raftsched.client import LimitScope, SyncClient, TlsFiles
@@ -22,7 +22,7 @@ from tests.waiting import until
 # The due time leaves room to create ordinary jobs at this rate.
 SLOWEST_CREATES_PER_S = 10_000
 # The jobs that are not due come due after 25 minutes.
-_PATIENCE_S = 1_200
+_TIMEOUT_S = 1_200
 _WORKFLOWS_AT_ONCE = 16
 
 
@@ -42,7 +42,7 @@ def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
     status = cluster.status(1)
     if status is None or completed(status) < load.due:
         return False
-    return not 0 < status.oldest_due_time.ToMilliseconds() < due_ms + _PATIENCE_S * 1_000
+    return not 0 < status.oldest_due_time.ToMilliseconds() < due_ms + _TIMEOUT_S * 1_000
 
 
 def one_run(
@@ -63,13 +63,13 @@ def one_run(
         lead_s = 4 + load.create_effort / creates_per_s
         due_ms = math.ceil(began_s + lead_s) * 1_000
         register(cluster, load, due_ms)
-        create_s, settled_ms = time.time() - began_s, due_ms - SETTLE_BEFORE_DUE_S * 1_000
-        if now_ms() > settled_ms:
+        create_s, quiet_from_ms = time.time() - began_s, due_ms - QUIET_BEFORE_DUE_S * 1_000
+        if now_ms() > quiet_from_ms:
             raise SystemExit(f"creating took {create_s:.1f} s, past the due time: give a lower --creates-per-s")
-        until(lambda: now_ms() >= settled_ms, "it is almost due", lead_s + 10)
+        until(lambda: now_ms() >= quiet_from_ms, "it is almost due", lead_s + 10)
         before = take_snapshot(cluster)
         with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
-            until(lambda: is_over(cluster, load, due_ms), "everything has run", _PATIENCE_S, every_s=SAMPLE_EVERY_S)
+            until(lambda: is_over(cluster, load, due_ms), "everything has run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
         after = take_snapshot(cluster)
         cluster.wait_equal_digests()
         for worker in workers:
@@ -80,7 +80,7 @@ def one_run(
     return {
         "drain_per_s": round(load.due / drain_s),
         "last_late_s": round(drain_s - (load.spread_s - 1), 1),
-        "start_delay_ms": spread_ms((starts_ms - due_ms).tolist()),
+        "start_delay_ms": percentiles_ms((starts_ms - due_ms).tolist()),
         "create_per_s": round(load.registered / create_s),
         "node_mib": max(memory.peaks_mib().values()),
         **costs(load.due, empty, before, after),

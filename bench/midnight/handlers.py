@@ -1,16 +1,16 @@
 """The worker of the mixed midnight: plain functions that read their payload and return a result."""
 
 from bench.midnight.load import HANDLERS, QUEUES
-from bench.support.worker_log import note_confirmations, note_start
+from bench.support.worker_log import record_confirmations, record_start
 from raftsched.client import Context, Worker
 
 # The command line says which nodes.
 app = Worker(["127.0.0.1:1"], queues=QUEUES)
-note_confirmations(lambda: app.stats.confirmed)
+record_confirmations(lambda: app.stats.confirmed)
 
 
 def send(context: Context, payload: bytes) -> dict[str, int] | None:
-    note_start(context.execution_id)
+    record_start(context.execution_id)
     if not payload:
         return None
     order = context.json()

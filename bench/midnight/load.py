@@ -11,8 +11,8 @@ from raftsched.client import CatchUpPolicy, JobSpec, Node, OverlapPolicy, Retent
 
 QUEUES = ("default", "mail", "reports")
 HANDLERS = 20
-ORDINARY = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
-FURTHER = ("keys", "limits", "labels", "schedules", "policies", "deadlines", "retention", "workflows")
+DEFAULT_TRAITS = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
+EXTRA_TRAITS = ("keys", "limits", "labels", "schedules", "policies", "deadlines", "retention", "workflows")
 # With the trait "limits": the concurrency and the weight of the largest tenants.
 TENANT_LIMITS = {f"t{number}": (2_000, 1 + number % 3) for number in range(1, 31)}
 WORKFLOW_NODES = 4
@@ -31,7 +31,7 @@ class Load:
 
     due: int
     registered: int
-    traits: frozenset[str] = frozenset(ORDINARY)
+    traits: frozenset[str] = frozenset(DEFAULT_TRAITS)
     spread_s: int = 1
     seed: int = 1
 
@@ -47,53 +47,53 @@ class Load:
 
     def jobs(self, due_time: datetime) -> Iterator[JobSpec]:
         """All jobs outside workflows. The jobs that are not due follow half an hour later."""
-        chance, in_workflows = random.Random(self.seed), self.workflow_count * WORKFLOW_NODES
+        rng, in_workflows = random.Random(self.seed), self.workflow_count * WORKFLOW_NODES
         count = self.registered - in_workflows
-        chosen = set(chance.sample(range(count), self.due - in_workflows))
+        chosen = set(rng.sample(range(count), self.due - in_workflows))
         for number in range(count):
-            minutes = 0 if number in chosen else chance.randrange(25, 35)
+            minutes = 0 if number in chosen else rng.randrange(25, 35)
             first = due_time + timedelta(minutes=minutes, seconds=number % self.spread_s)
-            yield JobSpec(**self._schedule(chance, number, first), **self._settings(chance, number))
+            yield JobSpec(**self._schedule(rng, number, first), **self._settings(rng, number))
 
     def workflows(self, due_time: datetime) -> Iterator[list[Node]]:
         """Each workflow is a root with some nodes that wait for it."""
-        chance = random.Random(self.seed)
+        rng = random.Random(self.seed)
         for first in range(self.registered, self.registered + self.workflow_count * WORKFLOW_NODES, WORKFLOW_NODES):
-            root, *others = (self._settings(chance, first + at) for at in range(WORKFLOW_NODES))
+            root, *others = (self._settings(rng, first + at) for at in range(WORKFLOW_NODES))
             yield [
                 Node("root", JobSpec(run_at=due_time, **root)),
                 *(Node(f"step-{at}", JobSpec(**other), depends_on=["root"]) for at, other in enumerate(others)),
             ]
 
-    def _schedule(self, chance: random.Random, number: int, first: datetime) -> dict[str, Any]:
+    def _schedule(self, rng: random.Random, number: int, first: datetime) -> dict[str, Any]:
         schedule: dict[str, Any]
         if "schedules" in self.traits:
             schedule = {"every": timedelta(hours=24, seconds=number), "start": first}
         elif "cron" in self.traits:
-            schedule = {"cron": f"{first.second} {first.minute} * * * *", "time_zone": chance.choice(_ZONES)}
+            schedule = {"cron": f"{first.second} {first.minute} * * * *", "time_zone": rng.choice(_ZONES)}
         else:
             return {"run_at": first}
-        if "policies" in self.traits and chance.random() < _RARE_SHARE:
-            schedule["overlap"] = chance.choice([OverlapPolicy.ALLOW, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE])
-            schedule["catch_up"] = chance.choice([CatchUpPolicy.LATEST, CatchUpPolicy.ALL])
+        if "policies" in self.traits and rng.random() < _RARE_SHARE:
+            schedule["overlap"] = rng.choice([OverlapPolicy.ALLOW, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE])
+            schedule["catch_up"] = rng.choice([CatchUpPolicy.LATEST, CatchUpPolicy.ALL])
             schedule["pause_after_failures"] = 3
-        if "deadlines" in self.traits and chance.random() < _RARE_SHARE:
+        if "deadlines" in self.traits and rng.random() < _RARE_SHARE:
             schedule["start_deadline"] = timedelta(minutes=20)
         if "retention" in self.traits:
             schedule["retention"] = Retention(max_executions=100)
         return schedule
 
-    def _settings(self, chance: random.Random, number: int) -> dict[str, Any]:
+    def _settings(self, rng: random.Random, number: int) -> dict[str, Any]:
         traits = self.traits
-        handler = chance.randrange(HANDLERS) if "handlers" in traits else 0
+        handler = rng.randrange(HANDLERS) if "handlers" in traits else 0
         settings: dict[str, Any] = {"handler": f"h{handler}", "queue": QUEUES[handler % 3], "priority": handler // 7}
         if "names" in traits:
             settings |= {"name": f"customer-{number}", "labels": {"team": f"team-{handler % 4}"}}
         if "labels" in traits:
             settings["labels"] = {**settings.get("labels", {}), "customer": str(number)}
         if "tenants" in traits:
-            settings["tenant"] = f"t{int(1_000 ** chance.random())}"
-        fails = "failures" in traits and chance.random() < _FAILING_SHARE
+            settings["tenant"] = f"t{int(1_000 ** rng.random())}"
+        fails = "failures" in traits and rng.random() < _FAILING_SHARE
         if fails or "payloads" in traits:
             settings["payload"] = {"customer": number, "fails": fails}
         if "failures" in traits:
@@ -108,8 +108,8 @@ class Load:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--due", type=int, default=100_000, help="executions that come due (100,000)")
     parser.add_argument("--registered", type=int, help="jobs in all (four times --due)")
-    parser.add_argument("--without", nargs="+", default=[], choices=ORDINARY, help="ordinary traits to leave out")
-    parser.add_argument("--also", nargs="+", default=[], choices=FURTHER, help="further traits")
+    parser.add_argument("--without", nargs="+", default=[], choices=DEFAULT_TRAITS, help="ordinary traits to leave out")
+    parser.add_argument("--also", nargs="+", default=[], choices=EXTRA_TRAITS, help="further traits")
     parser.add_argument("--each", action="store_true", help="first a load for each trait of --also alone")
     parser.add_argument("--spread-s", type=int, default=1, help="the jobs come due over so many seconds (1)")
     parser.add_argument("--mixes", type=int, default=0, help="so many mixes of traits, drawn at random")
@@ -117,11 +117,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def loads_of(arguments: argparse.Namespace) -> list[Load]:
-    chance = random.Random(arguments.seed)
-    mixes = [{trait for trait in ORDINARY + FURTHER if chance.random() < 0.5} for _ in range(arguments.mixes)]
+    rng = random.Random(arguments.seed)
+    mixes = [{trait for trait in DEFAULT_TRAITS + EXTRA_TRAITS if rng.random() < 0.5} for _ in range(arguments.mixes)]
     registered = arguments.registered or 4 * arguments.due
     further = [[trait] for trait in arguments.also if arguments.each] + [arguments.also]
     return [
         Load(arguments.due, registered, frozenset(traits), arguments.spread_s, arguments.seed)
-        for traits in mixes or [{*ORDINARY, *also} - {*arguments.without} for also in further]
+        for traits in mixes or [{*DEFAULT_TRAITS, *also} - {*arguments.without} for also in further]
     ]

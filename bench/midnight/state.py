@@ -31,7 +31,7 @@ STAGES = ("fire", "lease", "ack", "fail", "commit")
 # The simulated clock moves as if so many executions ended in a second, and the state is committed every 600 ms.
 PACE_PER_S = 20_000
 # Workers hold so many leases at once.
-HELD_LEASES = 6
+LEASES_IN_FLIGHT = 6
 _CREATED_AT_ONCE = 5_000
 
 
@@ -59,7 +59,7 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
     opening = command_pb2.Command(open_session={"worker": "bench", "queues": QUEUES, "ttl_ms": 3_600_000})
     opened = bench.apply("other", opening, 0)
     assert isinstance(opened, SessionOpened)
-    held: deque[Leased] = deque()
+    in_flight: deque[Leased] = deque()
     queues, done, shards = deque(QUEUES), 0, range(keys.SHARDS)
     while done < load.due:
         bench.now_ms += max(1, 1_000 * lease_size // PACE_PER_S)
@@ -71,9 +71,9 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
         lease = {"session": opened.session, "queues": queues, "limit": lease_size, "payload_bytes_limit": 1 << 20}
         leased = bench.apply("lease", command_pb2.Command(lease=lease), 0)
         assert isinstance(leased, Leased)
-        held.append(leased)
-        if len(held) > HELD_LEASES:
-            oldest = held.popleft()
+        in_flight.append(leased)
+        if len(in_flight) > LEASES_IN_FLIGHT:
+            oldest = in_flight.popleft()
             places = range(len(oldest.executions))
             done += _report(bench, oldest, places[: len(places) // 2])
             done += _report(bench, oldest, places[len(places) // 2 :])

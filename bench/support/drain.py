@@ -16,8 +16,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.support.drain_statistics import first_starts, flatness, spread, start_order
-from bench.support.fill import WORKFLOW, Due, Registry, give_state, move_due
+from bench.support.drain_statistics import first_starts, flatness, percentiles, start_order
+from bench.support.fill import WORKFLOW, Due, Registry, copy_store_to_nodes, move_due
 from bench.support.hot_jobs import create_jobs
 from bench.support.measure import Snapshot, take_snapshot, used_between
 from bench.support.memory import PeakWatch, memory_of
@@ -36,7 +36,7 @@ SLOWEST_PLAIN_PER_S = 40_000
 # Jobs of a registry that are moved to their time, and that are copied to one node.
 SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25
-SETTLE_BEFORE_DUE_S = 1.0
+QUIET_BEFORE_DUE_S = 1.0
 # Executions read back one by one after the drain.
 READ_BACK = 200
 # Retries belong to the drain; the next tick of an hourly job does not.
@@ -149,7 +149,7 @@ def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_time: Due
     )
     due_ms = due_time(arguments)
     move_due(directory, job_ids[:: len(WORKFLOW)] if arguments.workflows else job_ids, due_ms)
-    give_state(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
+    copy_store_to_nodes(directory, {number: cluster.data_dir(number) for number in cluster.nodes})
     return job_ids, due_ms
 
 
@@ -166,10 +166,10 @@ def start(cluster: Cluster, arguments: argparse.Namespace) -> None:
 def measure_drain(
     arguments: argparse.Namespace,
     directory: Path,
-    beside: Callable[[Cluster], AbstractContextManager[Any]] = nullcontext,
+    during_drain: Callable[[Cluster], AbstractContextManager[Any]] = nullcontext,
     due_time: DueTime = due_time_ms,
 ) -> Drain:
-    """`beside` is entered just before the due time and left when all is over."""
+    """`during_drain` is entered just before the due time and left when all is over."""
     cluster = Cluster(
         directory / "cluster",
         nodes=arguments.nodes,
@@ -193,17 +193,17 @@ def measure_drain(
         if not is_loaded:
             due_ms = due_time(arguments)
             job_ids, create_s = create_jobs(cluster, arguments, due_ms)
-        settled_ms = due_ms - SETTLE_BEFORE_DUE_S * 1_000
-        if now_ms() > settled_ms:
+        quiet_from_ms = due_ms - QUIET_BEFORE_DUE_S * 1_000
+        if now_ms() > quiet_from_ms:
             raise SystemExit(f"creating took {create_s:.1f} s, too long before the due time: give --lead-s")
-        until(lambda: now_ms() >= settled_ms, "it is almost due", due_ms / 1_000 - time.time() + 10)
+        until(lambda: now_ms() >= quiet_from_ms, "it is almost due", due_ms / 1_000 - time.time() + 10)
         observers = stack.enter_context(observed(cluster, arguments.streams)) if arguments.streams else None
         before = take_snapshot(cluster)
 
         pool = stack.enter_context(ThreadPoolExecutor(1))
-        with beside(cluster), PeakWatch(lambda: node_pids(cluster)).watching() as memory:
+        with during_drain(cluster), PeakWatch(lambda: node_pids(cluster)).watching() as memory:
             killing = pool.submit(kill_leader_at, cluster, arguments.jobs, 0.3) if arguments.kill_leader else None
-            wait_finished(cluster, arguments.jobs, due_ms, arguments.patience_s)
+            wait_finished(cluster, arguments.jobs, due_ms, arguments.timeout_s)
         after = take_snapshot(cluster)
         memory_after = {name: memory_of(pid) for name, pid in node_pids(cluster).items()}
 
@@ -242,7 +242,7 @@ def summarize(arguments: argparse.Namespace, runs_directory: Path, due_ms: int) 
         "drain_s": round(drain_s, 3),
         "drain_per_s": round(arguments.jobs / drain_s),
         "flatness": flatness(confirmed, arguments.jobs),
-        "start_delay_ms": spread(delays_ms),
+        "start_delay_ms": percentiles(delays_ms),
         "start_order": start_order(ids, first_ms),
         "early_starts": int((delays_ms < 0).sum()),
         "executions_started": len(ids),

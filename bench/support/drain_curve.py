@@ -15,8 +15,8 @@ def draw(
     title: str,
     curves: Mapping[str, Sequence[tuple[float, float]]],
     *,
-    across: str = "seconds after the due time",
-    up: str = "executions",
+    x_label: str = "seconds after the due time",
+    y_label: str = "executions",
 ) -> None:
     """One PNG, a line for each curve; by default executions over seconds since the due time."""
     with mpl.rc_context({"font.size": 9}):
@@ -27,8 +27,8 @@ def draw(
             shown = [*points[::step], *points[-1:]]
             axes.plot([second for second, _ in shown], [count for _, count in shown], label=label)
         axes.set_title(title)
-        axes.set_xlabel(across)
-        axes.set_ylabel(up)
+        axes.set_xlabel(x_label)
+        axes.set_ylabel(y_label)
         axes.set_xlim(left=0)
         axes.set_ylim(bottom=0)
         axes.grid(alpha=0.3)

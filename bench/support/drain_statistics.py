@@ -23,7 +23,7 @@ def first_starts(executions: Numbers, started_ms: Numbers) -> tuple[Numbers, Num
     return executions[is_first], started_ms[is_first]
 
 
-def spread(values: Numbers) -> dict[str, float]:
+def percentiles(values: Numbers) -> dict[str, float]:
     """p50, p99 and the largest: values that occurred."""
     if not len(values):
         return {"p50": float("nan"), "p99": float("nan"), "max": float("nan")}
@@ -37,7 +37,7 @@ def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
     one with the n-th id should be the n-th to start. `overtaken_by_ms` is by how much, at most, one started later than
     a younger one."""
     if not len(executions):
-        return {"displacement": spread(np.empty(0)), "of": 0, "overtaken_by_ms": spread(np.empty(0))}
+        return {"displacement": percentiles(np.empty(0)), "of": 0, "overtaken_by_ms": percentiles(np.empty(0))}
     by_id = np.argsort(executions, kind="stable")
     started = started_ms[by_id]
     place = np.empty(len(started), dtype=np.int64)
@@ -46,9 +46,9 @@ def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
     # The earliest start among the younger ones.
     earliest_after = np.minimum.accumulate(started[::-1])[::-1]
     return {
-        "displacement": spread(displacement),
+        "displacement": percentiles(displacement),
         "of": len(started),
-        "overtaken_by_ms": spread(started - earliest_after),
+        "overtaken_by_ms": percentiles(started - earliest_after),
     }
 
 

@@ -163,7 +163,7 @@ def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
             store.commit()
 
 
-def give_state(store: Path, data_dirs: Mapping[int, Path]) -> None:
+def copy_store_to_nodes(store: Path, data_dirs: Mapping[int, Path]) -> None:
     """Copies a closed store to nodes that have no data yet, by their numbers."""
     for node, data_dir in data_dirs.items():
         (data_dir / "state").mkdir(parents=True)
@@ -171,9 +171,9 @@ def give_state(store: Path, data_dirs: Mapping[int, Path]) -> None:
         # Otherwise the node's first commit would have to flush the whole copy.
         with (data_dir / "state" / "data.mdb").open("rb") as copy:
             os.fsync(copy.fileno())
-        claim(data_dir, node)
+        write_identity(data_dir, node)
 
 
-def claim(data_dir: Path, node: int) -> None:
+def write_identity(data_dir: Path, node: int) -> None:
     """Makes a directory with a state that node's: none starts on one that does not say whose it is."""
     identity.write(data_dir, Identity(DEFAULT_CLUSTER_ID, node))

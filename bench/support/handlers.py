@@ -3,19 +3,19 @@
 import asyncio
 import os
 
-from bench.support.worker_log import WAIT_VARIABLE, note_confirmations, note_start
+from bench.support.worker_log import WAIT_VARIABLE, record_confirmations, record_start
 from raftsched.client import Context, Worker
 
 _WAIT_S = float(os.environ.get(WAIT_VARIABLE, "10")) / 1_000
 
 # The command line says which nodes.
 app = Worker(["127.0.0.1:1"])
-note_confirmations(lambda: app.stats.confirmed)
+record_confirmations(lambda: app.stats.confirmed)
 
 
 @app.handler("noop", inline=True)
 def noop(context: Context, _payload: bytes) -> None:
-    note_start(context.execution_id)
+    record_start(context.execution_id)
 
 
 app.handler("thread")(noop)
@@ -23,7 +23,7 @@ app.handler("thread")(noop)
 
 @app.handler("failing", inline=True)
 def failing(context: Context, _payload: bytes) -> None:
-    note_start(context.execution_id)
+    record_start(context.execution_id)
     if context.attempt == 1:
         raise ConnectionError(f"the service did not answer for job {context.job_id}")
 
@@ -32,16 +32,16 @@ def failing(context: Context, _payload: bytes) -> None:
 async def dedup(context: Context, _payload: bytes) -> None:
     async with context.dedup() as once:
         if not once.done:
-            note_start(context.execution_id)
+            record_start(context.execution_id)
 
 
 @app.handler("wait")
 async def wait(context: Context, _payload: bytes) -> None:
-    note_start(context.execution_id)
+    record_start(context.execution_id)
     await asyncio.sleep(_WAIT_S)
 
 
 @app.handler("timed", inline=True)
 def timed(context: Context, _payload: bytes) -> None:
     """Notes the time it was scheduled for, in milliseconds, in place of the execution."""
-    note_start(round(context.scheduled_for.timestamp() * 1_000))
+    record_start(round(context.scheduled_for.timestamp() * 1_000))

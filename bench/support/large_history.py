@@ -20,7 +20,7 @@ from raftsched.store.executions.columns import Segment
 from raftsched.v1 import job_pb2
 
 NAMED_EVERY = 100
-FAILURES_A_DAY = 500
+FAILURES_PER_DAY = 500
 RUNNING = 50
 
 
@@ -77,8 +77,8 @@ class History(Registry):
         assert self.machine.counters.jobs == jobs
 
     def _add_failures(self) -> None:
-        self.add_due(FAILURES_A_DAY, "fragile")
-        leased, command = self.lease(FAILURES_A_DAY), Command()
+        self.add_due(FAILURES_PER_DAY, "fragile")
+        leased, command = self.lease(FAILURES_PER_DAY), Command()
         for execution in leased.executions:
             error_class = "TimeoutError" if execution % 10 else "KeyError"
             error = f"{error_class}: order {execution} got no answer"

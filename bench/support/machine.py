@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bench.support.measure import spread_ms
+from bench.support.measure import percentiles_ms
 from tests.cluster.processes import ROOT
 
 FLUSHES = 50
@@ -27,13 +27,13 @@ def flush_ms(directory: Path) -> dict[str, float]:
             began = time.perf_counter()
             os.fdatasync(file.fileno())
             durations.append((time.perf_counter() - began) * 1_000)
-    return spread_ms(durations)
+    return percentiles_ms(durations)
 
 
 def commit() -> str:
     """The commit of the working tree, with "+" if it has changes. Empty outside of git."""
-    asked = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
-    done = subprocess.run(asked, cwd=ROOT, capture_output=True, text=True, check=False)
+    git_command = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
+    done = subprocess.run(git_command, cwd=ROOT, capture_output=True, text=True, check=False)
     return done.stdout.strip()
 
 

@@ -94,7 +94,7 @@ def percentile(ordered: Sequence[float], share: float) -> float:
     return ordered[max(0, math.ceil(share * len(ordered)) - 1)] if ordered else math.nan
 
 
-def spread_ms(values_ms: Iterable[float]) -> dict[str, float]:
+def percentiles_ms(values_ms: Iterable[float]) -> dict[str, float]:
     """p50, p99 and the largest of some durations, rounded to hundredths of a millisecond."""
     ordered = sorted(values_ms)
     return {

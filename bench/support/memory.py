@@ -18,7 +18,7 @@ def parse_kb(text: str) -> dict[str, int]:
     return {words[0].rstrip(":"): int(words[1]) * 1_024 for words in fields if len(words) == 3 and words[2] == "kB"}
 
 
-def own_bytes(pid: int) -> int:
+def private_bytes(pid: int) -> int:
     """Cheap at any size: the kernel keeps these sums. Raises ProcessLookupError or FileNotFoundError."""
     sizes = parse_kb(Path(f"/proc/{pid}/status").read_text())
     return sizes.get("RssAnon", 0) + sizes.get("RssShmem", 0)
@@ -43,17 +43,17 @@ class PeakWatch:
         self._ended = threading.Event()
         self.peak_bytes: dict[str, int] = {}
 
-    def look(self) -> None:
+    def sample(self) -> None:
         for name, pid in self._pids().items():
             # It may have been killed a moment ago.
             with suppress(ProcessLookupError, FileNotFoundError):
-                self.peak_bytes[name] = max(self.peak_bytes.get(name, 0), own_bytes(pid))
+                self.peak_bytes[name] = max(self.peak_bytes.get(name, 0), private_bytes(pid))
 
     @contextmanager
     def watching(self, every_s: float = 0.25) -> Iterator["PeakWatch"]:
         def run() -> None:
             while not self._ended.wait(every_s):
-                self.look()
+                self.sample()
 
         thread = threading.Thread(target=run, daemon=True)
         thread.start()
@@ -62,7 +62,7 @@ class PeakWatch:
         finally:
             self._ended.set()
             thread.join()
-            self.look()
+            self.sample()
 
     def peaks_mib(self) -> dict[str, float]:
         return {name: round(size / MIB, 1) for name, size in self.peak_bytes.items()}

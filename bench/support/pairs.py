@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.support.drain import SETTLE_BEFORE_DUE_S, lead_s, measure_drain
+from bench.support.drain import QUIET_BEFORE_DUE_S, lead_s, measure_drain
 from tests.cluster.processes import now_ms
 
 SLOWEST_PLAIN_DRAIN_PER_S = 50_000
@@ -21,7 +21,7 @@ def measure_pair(plain: argparse.Namespace, other: argparse.Namespace, share: fl
 
     `share` is the least rate of the first drain, as a share of the rate of plain jobs.
     """
-    gap_s = math.ceil(plain.jobs / (SLOWEST_PLAIN_DRAIN_PER_S * share) + SETTLE_BEFORE_DUE_S)
+    gap_s = math.ceil(plain.jobs / (SLOWEST_PLAIN_DRAIN_PER_S * share) + QUIET_BEFORE_DUE_S)
     began_s: list[int] = []
     started, drained = threading.Barrier(2, lambda: began_s.append(now_ms() // 1_000)), threading.Barrier(2)
 

@@ -45,14 +45,14 @@ class Bench:
         """Applies one entry with so many copies of a command."""
         self._apply([command.SerializeToString()] * times)
 
-    def pass_by(self) -> None:
+    def apply_empty_entry(self) -> None:
         """An entry without commands: graphs go on."""
         self._apply([])
 
-    def pass_all(self) -> None:
+    def finish_dependency_work(self) -> None:
         """Applies entries without commands until the graphs have no work left."""
         while self.machine.next_deadline_ms() == self.now_ms:
-            self.pass_by()
+            self.apply_empty_entry()
 
     def _apply(self, commands: Sequence[bytes]) -> list[tuple[int, Result]]:
         entry = command_pb2.Entry(now_ms=self.now_ms, commands=commands).SerializeToString()
@@ -110,27 +110,27 @@ class Bench:
             count -= len(blocks[-1].executions)
         return blocks
 
-    def hold(self, count: int, ttl_ms: int = DAY_MS, **settings: Any) -> tuple[int, list[Leased]]:
+    def create_and_lease(self, count: int, ttl_ms: int = DAY_MS, **settings: Any) -> tuple[int, list[Leased]]:
         """A session that holds so many executions."""
         session = self.open_session(ttl_ms)
         self.create(count, self.now_ms, **settings)
         self.fire(count)
         return session, self.lease_all(session, count)
 
-    def bury(self, count: int, **settings: Any) -> list[int]:
-        _, blocks = self.hold(count, max_attempts=1, **settings)
+    def create_dead_letters(self, count: int, **settings: Any) -> list[int]:
+        _, blocks = self.create_and_lease(count, max_attempts=1, **settings)
         for block in blocks:
             self.do(fail(block))
         return [number for block in blocks for number in block.executions]
 
-    def tick_until_quiet(self) -> None:
+    def tick_until_idle(self) -> None:
         while True:
             due_ms = self.machine.next_deadline_ms()
             if due_ms is None or due_ms > self.now_ms:
                 return
             self.do(command_pb2.Tick(limit=TICK_LIMIT))
 
-    def fire_until_quiet(self) -> None:
+    def fire_until_idle(self) -> None:
         while True:
             due_ms = self.machine.next_due_ms(range(32))
             if due_ms is None or due_ms > self.now_ms:

@@ -15,9 +15,9 @@ from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from raftsched.v1.worker_pb2 import WorkerMessage
 
 HANDLER = "bench"
-QUEUES_A_WORKER = 50
+QUEUES_PER_WORKER = 50
 CALLS_AT_ONCE = 200
-JOBS_A_BATCH = 1_000
+JOBS_PER_BATCH = 1_000
 # This stage runs the same number of jobs at every size, one after the other, while all else is idle.
 LONE_STAGE = "lone job"
 LONE_JOBS = 100
@@ -31,7 +31,7 @@ def workers(address: str, size: int) -> Iterator[str]:
 def queues(address: str, size: int) -> Iterator[str]:
     """Queues that each have a worker and a job."""
     names = [f"queue-{number}" for number in range(size)]
-    return _stages(address, [names[first : first + QUEUES_A_WORKER] for first in range(0, size, QUEUES_A_WORKER)])
+    return _stages(address, [names[first : first + QUEUES_PER_WORKER] for first in range(0, size, QUEUES_PER_WORKER)])
 
 
 def _stages(address: str, served: Sequence[Sequence[str]]) -> Iterator[str]:
@@ -103,8 +103,8 @@ async def _for_all(fleet: Sequence[_Worker], action: Callable[[_Worker], Awaitab
 
 async def _create(address: str, names: Sequence[str]) -> None:
     async with Client([address]) as client:
-        for first in range(0, len(names), JOBS_A_BATCH):
-            await client.create_many([JobSpec(HANDLER, queue=name) for name in names[first : first + JOBS_A_BATCH]])
+        for first in range(0, len(names), JOBS_PER_BATCH):
+            await client.create_many([JobSpec(HANDLER, queue=name) for name in names[first : first + JOBS_PER_BATCH]])
 
 
 async def _run_lone_jobs(address: str) -> None:

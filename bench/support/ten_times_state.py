@@ -16,8 +16,8 @@ from raftsched.state.results import Leased
 from raftsched.v1 import job_pb2
 
 COMMIT_EVERY_ROWS = 100_000
-PAYLOADS_A_BATCH = 15
-TRIGGERS_AN_ENTRY = 100
+PAYLOADS_PER_BATCH = 15
+TRIGGERS_PER_ENTRY = 100
 
 
 def due_jobs(directory: Path, size: int) -> Iterator[str]:
@@ -34,15 +34,15 @@ def payloads(directory: Path, size: int) -> Iterator[str]:
             f"the payloads need {needed_bytes / 1e9:.0f} GB in {directory}; choose another disk with --data"
         )
     with _opened(directory) as bench:
-        yield from _create_and_drain(bench, size, PAYLOADS_A_BATCH, os.urandom(limits.PAYLOAD_MAX_BYTES))
+        yield from _create_and_drain(bench, size, PAYLOADS_PER_BATCH, os.urandom(limits.PAYLOAD_MAX_BYTES))
 
 
 def history(directory: Path, size: int) -> Iterator[str]:
     """One job that is triggered again and again, and is then deleted with its executions."""
     with _opened(directory) as bench:
         (job,) = bench.create(1, bench.now_ms + DAY_MS, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
-        for done in range(0, size, TRIGGERS_AN_ENTRY):
-            count = min(TRIGGERS_AN_ENTRY, size - done)
+        for done in range(0, size, TRIGGERS_PER_ENTRY):
+            count = min(TRIGGERS_PER_ENTRY, size - done)
             bench.now_ms += 1_000
             bench.repeat(command_pb2.Command(trigger_job={"job": job}), count)
             _drain(bench, count)
@@ -51,7 +51,7 @@ def history(directory: Path, size: int) -> Iterator[str]:
         bench.do(command_pb2.DeleteJob(job=job))
         while (deadline_ms := bench.machine.next_deadline_ms()) is not None:
             bench.now_ms = max(bench.now_ms, deadline_ms)
-            bench.tick_until_quiet()
+            bench.tick_until_idle()
         bench.machine.commit()
         yield "delete"
 

@@ -50,9 +50,9 @@ def repeated_requests(cluster: Cluster) -> Iterator[None]:
         if not stop.wait(began_s + at_s - time.time()):
             with closing(http.client.HTTPConnection(hosts[node])) as connection:
                 connection.request("GET", path)
-                answer = connection.getresponse()
-                body = answer.read()
-                assert answer.status == 200, (path, body)
+                response = connection.getresponse()
+                body = response.read()
+                assert response.status == 200, (path, body)
 
     with ThreadPoolExecutor(16) as pool:
         sent = [pool.submit(send, *request) for request in _recorded]

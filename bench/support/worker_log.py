@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
 
-LOOK_EVERY_S = 0.01
+POLL_INTERVAL_S = 0.01
 # How long the waiting handler waits.
 WAIT_VARIABLE = "RAFTSCHED_BENCH_WAIT_MS"
 
@@ -27,16 +27,16 @@ _confirmed_us = array("q")
 _confirmed = array("q")
 
 
-def note_start(execution: int) -> None:
+def record_start(execution: int) -> None:
     """To be called by a handler, first thing."""
     _executions.append(execution)
     _started_us.append(time.time_ns() // 1_000)
 
 
-def note_confirmations(confirmed: Callable[[], int]) -> None:
+def record_confirmations(confirmed: Callable[[], int]) -> None:
     """Asks for the number of confirmed completions from now on, in a thread, and notes whenever it has grown."""
 
-    def look() -> None:
+    def sample() -> None:
         last = 0
         while True:
             count = confirmed()
@@ -44,9 +44,9 @@ def note_confirmations(confirmed: Callable[[], int]) -> None:
                 last = count
                 _confirmed_us.append(time.time_ns() // 1_000)
                 _confirmed.append(count)
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(POLL_INTERVAL_S)
 
-    threading.Thread(target=look, daemon=True).start()
+    threading.Thread(target=sample, daemon=True).start()
 
 
 @atexit.register

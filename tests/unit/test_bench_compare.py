@@ -8,7 +8,7 @@ import pytest
 
 from bench.compare import packages
 from bench.compare.packages import CannotInstall, npm_packages, python_packages
-from bench.compare.peer import noted_starts, read_noted_starts, write_mixed
+from bench.compare.peer import count_starts, read_start_times, write_mixed
 from bench.compare.peers import PEERS
 from bench.compare.table import markdown, summarize, with_ratios
 from bench.midnight.load import Load
@@ -80,8 +80,8 @@ def test_starts_that_workers_noted_are_counted_and_read(tmp_path: Path) -> None:
     assert notes.exists()
     (tmp_path / "1.starts").write_bytes(b"\0" * 16)
     (tmp_path / "2.starts").write_bytes(b"\0" * 8)
-    assert noted_starts(tmp_path) == 3
-    assert list(read_noted_starts(tmp_path)) == [0.0, 0.0, 0.0]
+    assert count_starts(tmp_path) == 3
+    assert list(read_start_times(tmp_path)) == [0.0, 0.0, 0.0]
 
 
 def test_a_peer_gets_every_job_of_a_mixed_workload(tmp_path: Path) -> None:

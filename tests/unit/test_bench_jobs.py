@@ -8,7 +8,7 @@ import numpy as np
 from bench.hot_bucket import name_of, parse
 from bench.profile import thread_cpu
 from bench.registry import drain
-from bench.steady import cron_batches, occurrences
+from bench.steady import count_missing, cron_batches
 from bench.support.fill import Due, Registry, _portions
 from bench.support.hot_jobs import BATCH, batches
 from bench.support.measure import environments
@@ -102,7 +102,7 @@ def test_every_second_has_as_many_recurring_jobs() -> None:
 
 def test_an_occurrence_without_a_start_is_missed() -> None:
     scheduled_ms = np.array([1_000, 1_000, 2_000, 3_000, 2_500])
-    assert occurrences(scheduled_ms, 1_000, 3_000, 2, [2_500]) == 1
+    assert count_missing(scheduled_ms, 1_000, 3_000, 2, [2_500]) == 1
 
 
 def test_the_cpu_time_of_threads_is_measured() -> None:

@@ -10,7 +10,7 @@ import lmdb
 
 from bench.support import worker_log
 from bench.support.drain_curve import draw
-from bench.support.measure import bytes_on_disk, commits_of, environments, percentile, read_process, spread_ms
+from bench.support.measure import bytes_on_disk, commits_of, environments, percentile, percentiles_ms, read_process
 from tests.cluster.run_log import DIRECTORY_VARIABLE
 
 
@@ -19,7 +19,7 @@ def test_percentiles_are_values_that_occurred() -> None:
     assert (percentile(hundred, 0.5), percentile(hundred, 0.99), percentile(hundred, 1.0)) == (50.0, 99.0, 100.0)
     assert percentile([7.0], 0.99) == 7.0
     assert math.isnan(percentile([], 0.5))
-    assert spread_ms(reversed(hundred)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
+    assert percentiles_ms(reversed(hundred)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
 
 
 def test_lmdb_commits_are_counted_from_the_files(tmp_path: Path) -> None:
@@ -45,7 +45,7 @@ def test_processor_time_of_this_process_is_seen() -> None:
 def test_starts_are_read_as_they_were_noted(tmp_path: Path, monkeypatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv(DIRECTORY_VARIABLE, str(tmp_path))
     for execution in (3, 1, 2):
-        worker_log.note_start(execution)
+        worker_log.record_start(execution)
     worker_log._write()
     starts = list(worker_log.read_starts(tmp_path))
     assert [execution for execution, _ in starts] == [3, 1, 2]

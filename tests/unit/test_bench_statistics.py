@@ -4,8 +4,9 @@ import math
 
 import numpy as np
 import pytest
+from bench.support.trend import growth_per_minute
 
-from bench.support.drain_statistics import first_starts, flatness, spread, start_order
+from bench.support.drain_statistics import first_starts, flatness, percentiles, start_order
 from bench.support.memory import parse_kb
 from bench.support.stages import (
     NATIVE_THREADS,
@@ -18,7 +19,6 @@ from bench.support.stages import (
     stage_of,
     table,
 )
-from bench.support.trend import growth_per_minute
 
 CORE = "Core._run (raftsched/node/core.py:229)"
 ACK = "apply_ack (raftsched/state/commands/acknowledge.py:55)"
@@ -26,8 +26,8 @@ GET_MANY = "Writer.get_many (raftsched/store/writer.py:47)"
 
 
 def test_a_spread_is_of_values_that_occurred() -> None:
-    assert spread(np.arange(100, 0, -1)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
-    assert math.isnan(spread(np.empty(0))["p50"])
+    assert percentiles(np.arange(100, 0, -1)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
+    assert math.isnan(percentiles(np.empty(0))["p50"])
 
 
 def test_only_the_first_start_of_an_execution_counts() -> None:

@@ -5,7 +5,7 @@ import sys
 from datetime import UTC, datetime
 
 from celery import Celery
-from start_log import note_start
+from start_log import record_start
 
 app = Celery("hot", broker=os.environ["BENCH_URL"])
 app.conf.update(
@@ -20,7 +20,7 @@ app.conf.update(
 
 @app.task(name="noop")
 def noop() -> None:
-    note_start()
+    record_start()
 
 
 def create(jobs: int, due_ms: int) -> None:

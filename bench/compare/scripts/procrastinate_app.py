@@ -6,7 +6,7 @@ import sys
 from datetime import UTC, datetime
 
 import procrastinate
-from start_log import note_start
+from start_log import record_start
 
 BATCH = 5_000
 
@@ -15,7 +15,7 @@ app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=os.env
 
 @app.task(name="noop", queue="hot")
 async def noop() -> None:
-    note_start()
+    record_start()
 
 
 async def create(jobs: int, due_ms: int) -> None:

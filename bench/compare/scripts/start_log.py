@@ -9,7 +9,7 @@ _starts = array("d")
 _flusher: threading.Thread | None = None
 
 
-def note_start() -> None:
+def record_start() -> None:
     """To be called by a handler, first thing. A process that was forked begins a file of its own."""
     global _flusher
     _starts.append(time.time_ns() / 1e6)
