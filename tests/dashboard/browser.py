@@ -7,7 +7,7 @@ from playwright.sync_api import Browser, sync_playwright
 
 from tests.programs import require_program
 
-# The browser talks to the nodes on this machine, and to nothing else.
+# These flags let the browser connect only to the nodes on this machine.
 FLAGS = [
     "--disable-gpu",
     "--disable-quic",
@@ -21,7 +21,7 @@ FLAGS = [
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    """Playwright keeps an event loop running in this thread meanwhile."""
+    """Starts a headless Chromium. Playwright keeps an event loop running in this thread until the context exits."""
     path = require_program("chromium")
     with (
         sync_playwright() as playwright,

@@ -1,4 +1,4 @@
-"""The browser, the shared cluster, and a visitor on a desktop or a phone."""
+"""Fixtures for the dashboard's tests: the browser, a shared cluster, and a user on a desktop or a phone."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -7,7 +7,7 @@ import pytest
 from playwright.sync_api import Browser
 
 from tests.dashboard.browser import chromium
-from tests.dashboard.shop import Shop, add_daily_business, add_trouble, empty_shop
+from tests.dashboard.shop import Shop, add_sample_jobs, add_unserved_queue, empty_shop
 from tests.dashboard.visitor import Visitor
 from tests.programs import require_program
 
@@ -27,12 +27,12 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="package")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """Tests share this cluster, and change only the things that they have added under their `name`."""
+    """A cluster with sample jobs that all tests share. A test may change only what it has created under its `name`."""
     require_program("chromium")
     with empty_shop(tmp_path_factory.mktemp("shop") / "cluster") as shop:
         shop.start_worker("worker-1")
-        add_trouble(shop)
-        add_daily_business(shop)
+        add_unserved_queue(shop)
+        add_sample_jobs(shop)
         yield shop
 
 
@@ -43,7 +43,7 @@ def screen(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def name(request: pytest.FixtureRequest, screen: str) -> str:
-    """A name that no other test uses, from the last words of the test's own."""
+    """A name that is unique to this test: the screen, and the last three words of the test function's name."""
     return "-".join([screen, *request.function.__name__.split("_")[-3:]])
 
 
@@ -52,4 +52,4 @@ def visitor(browser: Browser, screen: str) -> Iterator[Visitor]:
     with closing(browser.new_context(**SCREENS[screen], timezone_id="Asia/Tokyo", reduced_motion="reduce")) as context:
         visitor = Visitor(context.new_page())
         yield visitor
-    assert visitor.faults == []
+    assert visitor.errors == []

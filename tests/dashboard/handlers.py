@@ -1,10 +1,10 @@
-"""The worker of the web shop that the dashboard's tests and its picture show."""
+"""The worker of the sample web shop that the dashboard's tests show."""
 
 import asyncio
 
 from raftsched.client import Context, Worker
 
-# The command line says which nodes.
+# The worker's command line replaces this placeholder address.
 app = Worker(["127.0.0.1:1"])
 
 
@@ -42,7 +42,7 @@ async def reindex(_context: Context) -> None:
 
 @app.handler("stock.import")
 async def import_stock(context: Context) -> dict[str, int]:
-    """Fails halfway, and goes on from there."""
+    """Fails halfway at the first attempt, and resumes from the reported progress at the second."""
     if context.last_progress:
         return {"resumed_at": context.last_progress.value}
     print("<b>row 60</b> is \x1b[31mbroken")

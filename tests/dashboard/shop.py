@@ -1,4 +1,6 @@
-"""A real cluster with the jobs of a web shop: some succeed, some fail, some wait and some are skipped."""
+"""Sample data for the dashboard's tests: a real cluster with the jobs of a web shop.
+Some of the jobs succeed, some fail, some wait and some are skipped.
+"""
 
 import json
 from collections.abc import Iterator
@@ -12,7 +14,7 @@ from tests.cluster.harness import Cluster
 from tests.waiting import DEADLINE_S, until
 
 QUEUES = ("default", "billing", "mail", "images", "search")
-# The upstreams of each node.
+# The upstreams of each step of the sample workflow.
 WAREHOUSE = {
     "export-orders": [],
     "export-customers": [],
@@ -31,7 +33,7 @@ def from_now(**length: float) -> str:
 
 
 def quiet_hour() -> int:
-    """An hour of the day, in UTC and in Europe, that does not come while a test runs."""
+    """Returns an hour of the day that is not reached during a test run, in UTC or in a European time zone."""
     return (datetime.now(UTC).hour + 12) % 24
 
 
@@ -46,9 +48,9 @@ class Shop:
         with closing(HTTPConnection(self.url.removeprefix("http://"), timeout=DEADLINE_S)) as connection:
             headers = {"Content-Type": "application/json", "Raftsched-Caller": "deploy"}
             connection.request(verb, f"/api/{path}", json.dumps(body) if body else None, headers)
-            answer = connection.getresponse()
-            document = json.load(answer)
-        assert answer.status < 300, f"{verb} {path}: {document}"
+            response = connection.getresponse()
+            document = json.load(response)
+        assert response.status < 300, f"{verb} {path}: {document}"
         return document
 
     def get(self, path: str) -> Any:
@@ -90,12 +92,15 @@ def empty_shop(directory: Path, nodes: int = 1) -> Iterator[Shop]:
         Cluster(directory, nodes=nodes, session_ttl_ms=60_000, worker_app="tests.dashboard.handlers:app")
     ) as cluster:
         shop = Shop(cluster.start())
-        until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the level has risen")
+        until(
+            lambda: (status := shop.get("status"))["level"] == status["highest_level"],
+            "the cluster is at its highest level",
+        )
         yield shop
 
 
-def add_daily_business(shop: Shop) -> None:
-    """Adds recurring jobs with a history, and dead letters of three causes."""
+def add_sample_jobs(shop: Shop) -> None:
+    """Adds recurring jobs with a history, a workflow, and dead letters with three different causes."""
     shop.call("PUT", "calendars/bank-holidays", dates=[from_now(days=days)[:10] for days in (3, 40, 95)])
     invoices = shop.job(
         "nightly-invoices",
@@ -121,7 +126,7 @@ def add_daily_business(shop: Shop) -> None:
     shop.call("POST", "workflows/warehouse:trigger")
 
 
-def add_trouble(shop: Shop) -> None:
+def add_unserved_queue(shop: Shop) -> None:
     """Adds a queue without workers, and a rule that raises an alert about it."""
     shop.call("PUT", "alert-rules/stuck-exports", kind="NEVER_STARTED", queue="exports", threshold="1s")
     shop.job("tax-export", queue="exports")

@@ -1,4 +1,4 @@
-"""Every action changes the real cluster, from a desktop and from a phone."""
+"""The dashboard's buttons and dialogs change a real cluster, on a desktop and on a phone."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 
-# JavaScript's numbers cannot hold this one.
+# A JavaScript number cannot represent this value exactly.
 LARGE = 2**63 + 1
 
 
@@ -23,12 +23,12 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.main.get_by_role("link", name=f"Latest: {name}").click()
     first, second = shop.get(f"executions/{run}")["attempts"]
     visitor.sees(f"no mailbox for {name}", "worker-1", first["token"], second["token"], within=visitor.card("Attempts"))
-    visitor.inspect()
+    visitor.check_accessibility()
 
     visitor.press("Replay")
     visitor.sees("Started byReplay")
     replay = shop.get(f"executions/{run}")["replayed_as"]
-    visitor.press(f"Discard run {replay}")
+    visitor.press(f"Discard execution {replay}")
     visitor.confirm("Yes, discard")
     assert shop.get(f"executions/{replay}")["discarded"]
 
@@ -37,11 +37,11 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.fill("Payload", "{broken")
     visitor.press("Run now", visitor.dialog)
     visitor.sees("not valid JSON", within=visitor.dialog)
-    visitor.inspect()
+    visitor.check_accessibility()
     visitor.fill("Payload", offered.replace("bounce", "note"))
     visitor.confirm("Run now")
     visitor.sees(f'"order": {LARGE}', within=visitor.card("Result"))
-    visitor.sees("this run only", within=visitor.card("Payload"))
+    visitor.sees("this execution only", within=visitor.card("Payload"))
 
 
 def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop, name: str) -> None:
@@ -51,12 +51,12 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
     visitor.sees("<b>row 60</b> is \\x1b[31mbroken", within=visitor.card("Attempts"))
     visitor.sees("60 of 120", "50 %", "<i>importing</i>", within=visitor.card("Progress"))
     visitor.sees("Retry now")
-    visitor.inspect()
+    visitor.check_accessibility()
 
     visitor.open(shop.url, f"jobs/{job}")
     visitor.press("Run now")
-    visitor.sees(f"Run {run} waits for its retry", within=visitor.dialog)
-    visitor.inspect()
+    visitor.sees(f"Execution {run} is waiting for its retry", within=visitor.dialog)
+    visitor.check_accessibility()
     visitor.press("Retry now", visitor.dialog)
     visitor.sees('"resumed_at": 60', within=visitor.card("Result"))
     assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
@@ -82,7 +82,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.press("Run now")
     visitor.confirm("Run now")
     visitor.sees(re.compile("no worker serves", re.IGNORECASE))
-    visitor.press(f"Cancel run {shop.run_of(job, 'PENDING')}")
+    visitor.press(f"Cancel execution {shop.run_of(job, 'PENDING')}")
     visitor.confirm("Yes, cancel")
     visitor.sees("Cancelled", within=visitor.heading)
 
@@ -91,7 +91,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.fill("Reason", "stocktaking")
     visitor.confirm("Pause")
     assert shop.get(f"jobs/{job}")["pause_note"] == "stocktaking"
-    visitor.sees("dashboard (stated)", "stocktaking", within=visitor.card("Changes"))
+    visitor.sees("dashboard (stated)", "stocktaking", within=visitor.card("Audit"))
     visitor.sees("Paused", within=visitor.heading)
     visitor.press("Resume")
     visitor.sees("Scheduled", within=visitor.heading)
@@ -99,7 +99,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.press("Backfill")
     visitor.fill("Seconds between runs", "3600")
     visitor.sees("7 ticks will run", within=visitor.dialog)
-    visitor.inspect()
+    visitor.check_accessibility()
     visitor.confirm("Start backfill")
     visitor.card("Backfills").get_by_role("button", name="Stop").click()
     visitor.sees("Cancelled", "of 7 fired", within=visitor.card("Backfills"))
@@ -107,7 +107,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.press(f"Cancel {name}")
     visitor.confirm("Yes, cancel")
     visitor.sees("Cancelled", within=visitor.heading)
-    visitor.expected_refusals.add(404)
+    visitor.expected_statuses.add(404)
     visitor.press(f"Delete {name}")
     visitor.confirm("Yes, delete")
     expect(visitor.page).to_have_title("Jobs · raftsched")
@@ -116,7 +116,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
 
 def test_an_edit_is_previewed_and_rejected_after_concurrent_change(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, cron={"expression": "0 9 * * *", "time_zone": "Europe/Berlin"}, payload={"order": LARGE})
-    visitor.expected_refusals |= {400, 409, 412, 422}
+    visitor.expected_statuses |= {400, 409, 412, 422}
     visitor.open(shop.url, f"jobs/{job}")
     visitor.press("Edit")
     visitor.fill("Cron expression", "61 2 * * *")
@@ -126,7 +126,7 @@ def test_an_edit_is_previewed_and_rejected_after_concurrent_change(visitor: Visi
     visitor.sees("+ ", "02:30", within=after)
     expect(before.get_by_role("listitem")).to_have_text([re.compile("09:00")] * 20)
     visitor.sees("Clock change", within=visitor.dialog)
-    visitor.inspect()
+    visitor.check_accessibility()
     visitor.fill("Attempts", "7")
     visitor.fill("Payload", f"[{LARGE}]")
     visitor.dialog.get_by_label("If runs overlap").select_option("QUEUE")
@@ -162,10 +162,10 @@ def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor
         shop.call("POST", f"jobs/{job}:trigger")
     visitor.open(shop.url, f"runs?status=waiting&queue={name}")
     visitor.press("Cancel all that match")
-    visitor.sees("Found 3 unfinished runs", within=visitor.dialog)
-    visitor.inspect()
+    visitor.sees("Found 3 unfinished executions", within=visitor.dialog)
+    visitor.check_accessibility()
     visitor.confirm("Cancel them")
-    visitor.sees("No runs found")
+    visitor.sees("No executions found")
 
     visitor.navigate("Jobs")
     visitor.main.get_by_role("searchbox").fill(name)
@@ -214,7 +214,8 @@ def test_a_running_bulk_action_is_stopped(visitor: Visitor, tmp_path: Path) -> N
         failing = {"handler": "mail.send", "payload": {"bounce": "no relay"}, "max_attempts": 1, "delay": "0s"}
         shop.call("POST", "jobs:batch-create", jobs=[failing] * 6_000)
         until(lambda: shop.get("status")["dead_letters"] == 6_000, "all have failed", 120)
-        # Behind a backlog of endless runs, a replay takes 100 dead letters a second. This one would last a minute.
+        # While the queue has a backlog, a bulk replay is throttled to 100 dead letters per second. The handler
+        # search.reindex never returns, so the backlog stays, and the replay would take a minute.
         shop.call("POST", "jobs:batch-create", jobs=[{"handler": "search.reindex", "delay": "0s"}] * 3_000)
         until(lambda: shop.get("queues/default")["ready"] >= 2_500, "the backlog has formed", 60)
 
@@ -243,7 +244,7 @@ def test_the_step_finder_cycles_through_matching_steps(visitor: Visitor, shop: S
     expect(visitor.card("Step fetch")).to_be_visible()
     finder.fill("no such node")
     visitor.sees("0 steps found", within=graph)
-    visitor.inspect()
+    visitor.check_accessibility()
 
 
 def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str, screen: str) -> None:
@@ -257,13 +258,13 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     visitor.main.get_by_role("option", name="store: Succeeded").click()
     node = next(node for node in shop.get(f"workflows/{name}/run")["nodes"] if node["name"] == "store")
     newer, older = shop.get(f"jobs/{node['job_id']}/executions")["items"]
-    visitor.sees(f"Run {newer['execution_id']}", within=visitor.card("Step store"))
-    # A phone begins with the graph fitted.
+    visitor.sees(f"Execution {newer['execution_id']}", within=visitor.card("Step store"))
+    # On a phone, the graph is scaled to fit the screen by default.
     offered, other = ("Actual size", "Fit to screen") if screen == "phone" else ("Fit to screen", "Actual size")
     visitor.press(offered)
     visitor.sees(other)
     succeeded.first.click()
-    visitor.sees(f"Run {older['execution_id']}", within=visitor.card("Step store"))
+    visitor.sees(f"Execution {older['execution_id']}", within=visitor.card("Step store"))
 
     visitor.press("Pause")
     visitor.confirm("Pause")
@@ -310,11 +311,11 @@ def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, na
     visitor.open(shop.url, "limits")
     visitor.press("Set a limit")
     visitor.fill("Name", name)
-    visitor.fill("Runs at once", "4")
-    visitor.inspect()
+    visitor.fill("Concurrent executions", "4")
+    visitor.check_accessibility()
     visitor.confirm("Save")
     visitor.press(f"Edit the limit on {name}")
-    visitor.fill("Runs per second", "2.5")
+    visitor.fill("Executions per second", "2.5")
     visitor.confirm("Save")
     visitor.sees("0 of 4", "2.5/s", within=visitor.row(name))
 

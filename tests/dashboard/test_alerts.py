@@ -29,4 +29,4 @@ def test_alerts_of_one_cause_share_a_line(visitor: Visitor, shop: Shop, rule: st
     visitor.sees(f"{rule}-2", "And 2 others.", within=line.locator("summary"))
     line.locator("summary").click()
     expect(line.get_by_role("link")).to_have_count(3)
-    visitor.inspect()
+    visitor.check_accessibility()

@@ -1,4 +1,4 @@
-"""The page asks for a token, outlives its node, and rests while nobody looks."""
+"""The dashboard asks for a token, fails over to another node, and stops polling while it is hidden or frozen."""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -19,30 +19,36 @@ TOKENS = {role: f"{role}-{'0123456789' * 4}" for role in ("read", "write")}
 
 
 @pytest.fixture
-def guarded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
-    """An empty cluster of the given size that asks for tokens."""
+def secured(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    """An empty cluster that requires tokens. The fixture's parameter is the number of nodes."""
     with closing(Cluster(tmp_path / "cluster", nodes=request.param)) as cluster:
         for role, token in TOKENS.items():
             (tmp_path / role).write_text(token)
             for node in cluster.nodes.values():
                 node.command.append(f"--http-{role}-token-file={tmp_path / role}")
         cluster.start()
-        until(lambda: (seen := cluster.status(1)) and seen.level == seen.highest_level, "the level has risen")
-        until(lambda: (seen := cluster.status(1)) and all(node.http_url for node in seen.nodes), "all have met")
+        until(
+            lambda: (seen := cluster.status(1)) and seen.level == seen.highest_level,
+            "the cluster is at its highest level",
+        )
+        until(
+            lambda: (seen := cluster.status(1)) and all(node.http_url for node in seen.nodes),
+            "all nodes know each other's URLs",
+        )
         yield cluster
 
 
-@pytest.mark.parametrize(("screen", "guarded"), [("phone", 1)], indirect=["guarded"])
-def test_a_read_only_user_signs_in_to_an_empty_cluster(visitor: Visitor, guarded: Cluster) -> None:
-    visitor.expected_refusals |= {401, 404}
-    url = guarded.http_url(1)
+@pytest.mark.parametrize(("screen", "secured"), [("phone", 1)], indirect=["secured"])
+def test_a_read_only_user_signs_in_to_an_empty_cluster(visitor: Visitor, secured: Cluster) -> None:
+    visitor.expected_statuses |= {401, 404}
+    url = secured.http_url(1)
     visitor.open(url, "limits")
     visitor.sign_in("wrong")
     visitor.sees("does not know this token")
-    visitor.inspect()
+    visitor.check_accessibility()
     visitor.sign_in(TOKENS["read"])
     visitor.sees("No limits")
-    visitor.sees("Read-only", within=visitor.truth)
+    visitor.sees("Read-only", within=visitor.status_line)
     expect(visitor.main.get_by_role("button")).to_have_count(0)
     empty = {"": "No jobs yet", "failures": "Nothing is failing", "workflows": "No workflows", "nowhere": "not found"}
     for view, text in empty.items():
@@ -61,19 +67,19 @@ def test_a_read_only_user_signs_in_to_an_empty_cluster(visitor: Visitor, guarded
     visitor.sees("Sign in")
 
 
-@pytest.mark.parametrize(("screen", "guarded"), [("desktop", 3)], indirect=["guarded"])
-def test_the_page_continues_on_another_node(visitor: Visitor, guarded: Cluster) -> None:
-    visitor.expected_refusals.add(401)
-    guarded.api.create(job_pb2.Job(name="leap", handler="idle", interval={"every": {"seconds": 86_400}}))
-    url = guarded.http_url(1)
+@pytest.mark.parametrize(("screen", "secured"), [("desktop", 3)], indirect=["secured"])
+def test_the_page_continues_on_another_node(visitor: Visitor, secured: Cluster) -> None:
+    visitor.expected_statuses.add(401)
+    secured.api.create(job_pb2.Job(name="leap", handler="idle", interval={"every": {"seconds": 86_400}}))
+    url = secured.http_url(1)
     visitor.open(url, "nodes")
     visitor.sign_in(TOKENS["write"])
-    visitor.sees("confirmed by 3 of 3 · all digests equal", within=visitor.truth)
+    visitor.sees("confirmed by 3 of 3 · all digests equal", within=visitor.status_line)
     visitor.navigate("Jobs")
-    visitor.sees("Data from node 1 · 3 of 3 nodes connected", within=visitor.truth)
+    visitor.sees("Data from node 1 · 3 of 3 nodes connected", within=visitor.status_line)
 
-    guarded.nodes[1].kill()
-    guarded.wait_serving([2, 3])
+    secured.nodes[1].kill()
+    secured.wait_serving([2, 3])
     visitor.sees("stopped serving", "This page continues with")
     visitor.main.get_by_role("link", name="leap").click()
     visitor.press("Pause")
@@ -82,11 +88,11 @@ def test_the_page_continues_on_another_node(visitor: Visitor, guarded: Cluster) 
     visitor.navigate("Nodes")
     visitor.sees("Unreachable", within=visitor.row("Node 1"))
 
-    guarded.nodes[3].kill()
+    secured.nodes[3].kill()
     visitor.sees("Node 2 is not serving: no quorum")
-    guarded.nodes[2].kill()
-    visitor.sees("No node answers", "keeps trying", "Follower")
-    visitor.inspect()
+    secured.nodes[2].kill()
+    visitor.sees("No node responds", "keeps trying", "Follower")
+    visitor.check_accessibility()
 
 
 @pytest.mark.parametrize("screen", ["desktop"])
@@ -96,7 +102,7 @@ def test_a_hidden_or_frozen_page_sends_no_requests(visitor: Visitor, shop: Shop,
 
     def toggle() -> None:
         if rest == "frozen":
-            visitor.truth.get_by_role("button").click()
+            visitor.status_line.get_by_role("button").click()
         else:
             # A headless browser has no tabs to switch between.
             page.evaluate("""() => {
@@ -107,7 +113,7 @@ def test_a_hidden_or_frozen_page_sends_no_requests(visitor: Visitor, shop: Shop,
     page.clock.install()
     visitor.open(shop.url, f"workflows?q={name}-{rest}")
     visitor.sees("No workflows found")
-    visitor.sees("1 of 1 node connected", within=visitor.truth)
+    visitor.sees("1 of 1 node connected", within=visitor.status_line)
     toggle()
     page.evaluate("() => { const real = fetch; window.calls = 0; window.fetch = (...all) => (calls++, real(...all)) }")
     shop.workflow(f"{name}-{rest}", {"only": []})

@@ -1,4 +1,4 @@
-"""The dashboard's calculations, called in the browser."""
+"""Unit tests of the dashboard's JavaScript functions, which are called in the browser."""
 
 import itertools
 import random
@@ -50,8 +50,8 @@ def test_a_drain_is_measured_from_its_peak(call: Call) -> None:
 
 
 def test_500_nodes_do_not_overlap_and_all_edges_point_right(page: Page) -> None:
-    dice = random.Random(1)
-    graph = {f"{node}": [*map(str, dice.sample(range(node), min(node, dice.randrange(4))))] for node in range(500)}
+    rng = random.Random(1)
+    graph = {f"{node}": [*map(str, rng.sample(range(node), min(node, rng.randrange(4))))] for node in range(500)}
     nodes = [{"name": name, "depends_on": graph[name]} for name in sorted(graph)]
     script = """async (nodes) => (await import("/dashboard/lib/layers.js")).layers(nodes)
         .map(({name, column, row}) => ({name, column, row}))"""
@@ -80,12 +80,9 @@ def test_any_reordering_keeps_the_focused_element(page: Page) -> None:
 def test_rates_durations_and_errors_are_formatted(call: Call) -> None:
     assert [call("lib/format", "rate", per_s) for per_s in (0, 7 / 60, 1_234.5)] == ["0/s", "0.12/s", "1,235/s"]
     assert call("lib/time", "duration", 124_000) == format_duration(124_000)
-    own = "of job 1 (execution 2) failed: execution 4 is lost"
-    assert call("lib/format", "inRunWords", f"Execution 3 {own}") == f"Run 3 {own}"
-    assert call("lib/format", "inRunWords", "The backlog of 12 executions waits.") == "The backlog of 12 runs waits."
     group = {
         "error_class": "a.b.PermanentError",
-        "example": {"error": "a.b.PermanentError: gateway answered 502\n in f"},
+        "example": {"error": "a.b.PermanentError: gateway returned 502\n in f"},
     }
     assert call("ui/names", "className", group["error_class"]) == "PermanentError"
-    assert call("ui/names", "latestMessage", group) == "gateway answered 502"
+    assert call("ui/names", "latestMessage", group) == "gateway returned 502"

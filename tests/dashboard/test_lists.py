@@ -1,4 +1,4 @@
-"""Lists name steps, find them, and fit a phone; the pages use one word for each thing."""
+"""Lists show and search workflow steps, filter recurring jobs, and fit the screen of a phone."""
 
 import re
 
@@ -21,7 +21,7 @@ def test_a_failed_step_is_named_and_links_to_its_workflow_run(visitor: Visitor, 
     visitor.open(shop.url, "runs?q=warehouse&status=dead_letter")
     visitor.main.get_by_role("link", name=STEP).click()
     visitor.sees(STEP, within=visitor.heading)
-    visitor.sees(re.compile(r"Run \d+ of job \d+ \(warehouse"))
+    visitor.sees(re.compile(r"Execution \d+ of job \d+ \(warehouse"))
     visitor.heading.get_by_role("link", name="graph").click()
     expect(visitor.page).to_have_url(re.compile("tick="))
     visitor.sees("Failed", within=visitor.card("Step clean-returns"))
@@ -55,6 +55,6 @@ def test_cancel_on_a_running_job_offers_to_cancel_the_run(visitor: Visitor, shop
     visitor.open(shop.url, f"jobs/{job}")
     visitor.press(f"Cancel {name}")
     expect(visitor.dialog.get_by_role("button", name="Yes, cancel")).to_be_disabled()
-    visitor.inspect()
-    visitor.confirm(f"Cancel run {run}")
+    visitor.check_accessibility()
+    visitor.confirm(f"Cancel execution {run}")
     visitor.sees("Cancelled", within=visitor.heading)

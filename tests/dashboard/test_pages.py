@@ -1,4 +1,4 @@
-"""Every page shows the cluster's facts, fits the screen and passes axe."""
+"""Every page shows the cluster's data, fits the screen and passes the accessibility checks of axe."""
 
 import re
 from datetime import UTC, datetime, timedelta
@@ -22,7 +22,7 @@ VIEWS = {
     "workflows/warehouse": ["Upstream failed", "column return_reason is missing"],
     "calendars": ["bank-holidays", "America/New_York", "30 2 * * *"],
     "queues": ["exports", "No worker"],
-    "queues/exports": ["No worker is connected", "1 run"],
+    "queues/exports": ["No worker is connected", "1 execution"],
     "queues/mail": ["Retrying", "Scheduled", "attempts failed since", "The latest mean"],
     "workers": ["worker-1", "6 handlers"],
     "limits": ["1 of 1, full", "50/s"],
@@ -35,7 +35,7 @@ def test_every_page(visitor: Visitor, shop: Shop) -> None:
     for view, texts in VIEWS.items():
         visitor.open(shop.url, view)
         visitor.sees(*texts)
-        visitor.inspect()
+        visitor.check_accessibility()
 
 
 @pytest.mark.parametrize("screen", ["desktop"])
@@ -65,7 +65,7 @@ def test_a_job_says_why_it_did_not_run(visitor: Visitor, shop: Shop, name: str) 
     visitor.open(shop.url, f"jobs/{job}")
     occurrences.get_by_label("Explain a day").fill(holiday)
     visitor.sees(re.compile(f"calendar .?{name}", re.IGNORECASE), within=occurrences)
-    # The link alone leads to the same answer.
+    # The URL contains the selected day, so a reload shows the same explanation.
     visitor.page.reload()
     visitor.sees(re.compile(f"calendar .?{name}", re.IGNORECASE), within=occurrences)
 
@@ -79,10 +79,10 @@ def test_user_data_is_escaped_and_wrapped(visitor: Visitor, shop: Shop) -> None:
         visitor.open(shop.url, view)
         visitor.sees("<b>bold</b>")
         expect(visitor.main.locator("img, b")).to_have_count(0)
-        visitor.inspect()
+        visitor.check_accessibility()
     refusal = visitor.page.evaluate("try { document.body.innerHTML = 'x' } catch (error) { error.message }")
     assert "TrustedHTML" in refusal
-    visitor.faults[:] = [fault for fault in visitor.faults if "TrustedHTML" not in fault]
+    visitor.errors[:] = [error for error in visitor.errors if "TrustedHTML" not in error]
     shop.call("POST", f"jobs/{job}:delete")
 
 

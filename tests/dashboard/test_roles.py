@@ -1,4 +1,6 @@
-"""The page shows who is signed in, and offers only the pages and actions of that role. Any refusal fails a test."""
+"""The dashboard shows who is signed in, and offers only the pages and actions that the user's role allows.
+A test fails if the API rejects a request unexpectedly.
+"""
 
 from collections.abc import Iterator
 from contextlib import closing
@@ -16,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("screen", ["desktop"]
 
 HEADER = "X-Forwarded-Email"
 SHARED_PAGES = ["Queues", "Workers", "Limits"]
-OWN_PAGES = ["Overview", "Failures", "Alerts", "Jobs", "Runs", "Workflows", "Calendars", "Nodes", "Changes"]
+OWN_PAGES = ["Overview", "Failures", "Alerts", "Jobs", "Executions", "Workflows", "Calendars", "Nodes", "Audit"]
 
 
 @dataclass(frozen=True)
@@ -34,7 +36,10 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
     with closing(Cluster(directory, nodes=1, worker_app="tests.dashboard.handlers:app")) as cluster:
         cluster.nodes[1].command += [f"--auth-user-header={HEADER}", "--auth-trusted-proxy=127.0.0.1"]
         shop = Shop(cluster.start())
-        until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the level has risen")
+        until(
+            lambda: (status := shop.get("status"))["level"] == status["highest_level"],
+            "the cluster is at its highest level",
+        )
         shop.start_worker("worker-1")
         shop.job("payroll", cron_expr=f"0 {quiet_hour()} * * *")
         job = shop.job("forecast", namespace="sales", cron_expr=f"0 {quiet_hour()} * * *")
@@ -52,42 +57,42 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
             name: shop.call("POST", "grants", name=name, **{"kind": "TOKEN"} | grant) for name, grant in grants.items()
         }
         shop.call("PUT", "access-mode", mode="ENFORCE")
-        yield Teams(shop.url, {name: answer.get("token") for name, answer in made.items()}, job, dead_letter)
+        yield Teams(shop.url, {name: response.get("token") for name, response in made.items()}, job, dead_letter)
 
 
-def offers(visitor: Visitor, *actions: str) -> None:
+def assert_buttons(visitor: Visitor, *actions: str) -> None:
     expect(visitor.heading.get_by_role("button")).to_have_text(list(actions))
 
 
-def settles_without_trouble(visitor: Visitor) -> None:
+def assert_loads_without_errors(visitor: Visitor) -> None:
     expect(visitor.page.locator(".loading")).to_have_count(0)
     expect(visitor.main.get_by_role("button", name="Try again")).to_have_count(0)
     expect(visitor.main).not_to_contain_text("payroll")
 
 
 def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, teams: Teams) -> None:
-    # A poll may carry the worker's token before the page knows its role.
-    visitor.expected_refusals |= {401, 403}
+    # The page may poll with the worker's token before it knows that token's role.
+    visitor.expected_statuses |= {401, 403}
     visitor.open(teams.url)
     visitor.sign_in(teams.tokens["robot"])
     visitor.sees("does not include the dashboard")
     visitor.sign_in(teams.tokens["wallboard"])
     visitor.sees("Signed in as wallboard", "Viewer in sales", within=visitor.page.get_by_role("banner"))
-    visitor.expected_refusals.remove(403)
-    visitor.sees("Read-only", within=visitor.truth)
+    visitor.expected_statuses.remove(403)
+    visitor.sees("Read-only", within=visitor.status_line)
     visitor.sees("no such box", within=visitor.card("Failures by cause"))
-    visitor.sees("offer", within=visitor.card("Latest runs"))
-    visitor.inspect()
+    visitor.sees("offer", within=visitor.card("Latest executions"))
+    visitor.check_accessibility()
     expect(visitor.page.get_by_role("navigation", name="Main").get_by_role("link")).to_have_text(OWN_PAGES)
     for page in OWN_PAGES:
         visitor.navigate(page)
-        settles_without_trouble(visitor)
-        offers(visitor)
+        assert_loads_without_errors(visitor)
+        assert_buttons(visitor)
     for view, text in {f"jobs/{teams.job}": "forecast", f"runs/{teams.dead_letter}": "no such box"}.items():
         visitor.open(teams.url, view)
         visitor.sees(text)
-        settles_without_trouble(visitor)
-        offers(visitor)
+        assert_loads_without_errors(visitor)
+        assert_buttons(visitor)
         expect(visitor.main.locator("a[href^='#/queues']")).to_have_count(0)
     for page in SHARED_PAGES:
         visitor.open(teams.url, page.lower())
@@ -104,26 +109,26 @@ def test_users_behind_a_proxy_get_the_actions_of_their_role(visitor: Visitor, te
     arrive("ann@example.com", f"jobs/{teams.job}")
     visitor.sees("ann@example.com", "Operator in sales", within=menu)
     expect(menu.get_by_role("button", name="Sign out")).to_have_count(0)
-    offers(visitor, "Run now", "Pause", "Cancel")
+    assert_buttons(visitor, "Run now", "Pause", "Cancel")
     visitor.press("Run now")
     visitor.sees("Run forecast now", within=visitor.dialog)
     expect(visitor.dialog.get_by_label("Payload")).to_have_count(0)
     visitor.confirm("Run now")
-    visitor.navigate("Changes")
+    visitor.navigate("Audit")
     visitor.sees("ann@example.com")
     visitor.open(teams.url, "jobs?q=forecast")
-    offers(visitor, "Pause", "Resume", "Cancel")
+    assert_buttons(visitor, "Pause", "Resume", "Cancel")
     visitor.open(teams.url, f"runs/{teams.dead_letter}")
-    offers(visitor, "Replay", "Discard")
+    assert_buttons(visitor, "Replay", "Discard")
 
     arrive("bob@example.com", f"jobs/{teams.job}")
-    offers(visitor, "Run now", "Pause", "Edit", "Cancel", "Delete")
+    assert_buttons(visitor, "Run now", "Pause", "Edit", "Cancel", "Delete")
     visitor.navigate("Limits")
     visitor.sees("No limits")
-    offers(visitor)
+    assert_buttons(visitor)
 
-    visitor.expected_refusals.add(403)
+    visitor.expected_statuses.add(403)
     arrive("eve@example.com", "limits")
     visitor.sees("eve@example.com", within=visitor.main.get_by_role("alert"))
     visitor.sign_in(teams.tokens["root"])
-    offers(visitor, "Set a limit")
+    assert_buttons(visitor, "Set a limit")

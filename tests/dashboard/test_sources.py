@@ -1,4 +1,4 @@
-"""The dashboard's files pass their type check, lint and format, and follow the rules of the house."""
+"""The dashboard's files pass the type check, the linter and the formatter, and follow the project's conventions."""
 
 from raftsched.api.http.dashboard import DIRECTORY
 from tests.dashboard.tools import HERE, check_style, check_types

@@ -1,4 +1,7 @@
-"""A person at the dashboard, who finds things by their roles and names, and notices whatever goes wrong."""
+"""A page object for the dashboard's tests.
+It finds elements by their ARIA roles and names, and collects script errors, console errors and unexpected HTTP
+statuses.
+"""
 
 import re
 
@@ -11,12 +14,12 @@ DEADLINE_MS = 1_000 * DEADLINE_S
 _VIOLATIONS = """async () => {
     const scope = document.querySelector("dialog[open]") ?? document;
     // A redraw in the middle of the check would show axe a mix of two pages.
-    const [request, held] = [requestAnimationFrame, []];
-    window.requestAnimationFrame = (draw) => held.push(draw);
+    const [request, deferred] = [requestAnimationFrame, []];
+    window.requestAnimationFrame = (draw) => deferred.push(draw);
     await new Promise((drawn) => request(drawn));
     const {violations} = await axe.run(scope, {resultTypes: ["violations"], preload: false});
     window.requestAnimationFrame = request;
-    for (const draw of held) request(draw);
+    for (const draw of deferred) request(draw);
     return violations.flatMap(({id, nodes}) => nodes.map((node) => `${id}: ${node.html}: ${node.failureSummary}`));
 }"""
 _TOO_WIDE = """[...document.querySelectorAll("html, dialog, .card, .table")]
@@ -29,24 +32,24 @@ class Visitor:
         self.main = page.get_by_role("main")
         self.dialog = page.get_by_role("dialog")
         self.heading = page.locator(".heading")
-        self.truth = page.get_by_role("contentinfo")
-        self.faults: list[str] = []
-        # HTTP statuses that the test provokes.
-        self.expected_refusals: set[int] = set()
+        self.status_line = page.get_by_role("contentinfo")
+        self.errors: list[str] = []
+        # The error statuses that the test causes on purpose.
+        self.expected_statuses: set[int] = set()
         page.set_default_timeout(DEADLINE_MS)
         expect.set_options(timeout=DEADLINE_MS)
-        page.on("pageerror", lambda error: self.faults.append(f"{error}\n{error.stack}"))
-        page.on("console", self._note_message)
-        page.on("response", self._note_answer)
+        page.on("pageerror", lambda error: self.errors.append(f"{error}\n{error.stack}"))
+        page.on("console", self._record_console_error)
+        page.on("response", self._record_response)
 
-    def _note_message(self, message: ConsoleMessage) -> None:
+    def _record_console_error(self, message: ConsoleMessage) -> None:
         if message.type == "error" and not message.text.startswith("Failed to load resource"):
-            self.faults.append(message.text)
+            self.errors.append(message.text)
 
-    def _note_answer(self, answer: Response) -> None:
-        # A starved node may answer 503 or 504 for a moment. The page then asks again.
-        if 400 <= answer.status <= 501 and answer.status not in self.expected_refusals:
-            self.faults.append(f"{answer.status} from {answer.url}")
+    def _record_response(self, response: Response) -> None:
+        # A node that is short of CPU may briefly respond with 503 or 504. The page then retries.
+        if 400 <= response.status <= 501 and response.status not in self.expected_statuses:
+            self.errors.append(f"{response.status} from {response.url}")
 
     def open(self, url: str, view: str = "") -> None:
         self.page.goto(f"{url}/#/{view}")
@@ -86,8 +89,10 @@ class Visitor:
         for text in texts:
             expect(within or self.main).to_contain_text(text)
 
-    def inspect(self) -> None:
-        """Requires that the open dialog, or else the page, fits the screen and passes axe."""
+    def check_accessibility(self) -> None:
+        """Asserts that the open dialog, or else the page, fits the screen and passes the accessibility
+        checks of axe.
+        """
         expect(self.page.locator(".loading")).to_have_count(0)
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate((node_modules() / "axe-core" / "axe.min.js").read_text())

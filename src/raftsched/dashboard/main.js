@@ -1,13 +1,14 @@
-// Starts the dashboard. docs/dashboard.md describes its directories.
+// The dashboard's entry point: renders the page, handles the "/" shortcut, and starts the refresh loop.
+// docs/dashboard.md describes the directories.
 
-import { keepFresh } from "./api/live.js";
+import { runRefreshLoop } from "./api/live.js";
 import { dropUnused, read } from "./api/readings.js";
-import { may, noteReader } from "./api/rights.js";
+import { may, setCurrentUser } from "./api/rights.js";
 import { session } from "./api/session.js";
 import { h, render } from "./lib/dom.js";
 import { preferences } from "./lib/preferences.js";
 import { drawWith, redraw } from "./lib/redraw.js";
-import { go, route } from "./lib/route.js";
+import { navigate, route } from "./lib/route.js";
 import { frame } from "./shell/frame.js";
 import { signIn } from "./shell/sign-in.js";
 import { closeDialog } from "./ui/dialog.js";
@@ -21,7 +22,7 @@ let wantsSearch = false;
 function view() {
   if (session.needsToken) return signIn();
   const whoAmI = read("GET /api/whoami", {}, { everyMs: 30_000 });
-  noteReader(whoAmI);
+  setCurrentUser(whoAmI);
   if (whoAmI.pending) return h("main.loading", {}, h("h1.unseen", {}, "Loading"));
   if (may("GetStatus")) return frame();
   return signIn(whoAmI.problem?.message ?? "A worker's role does not include the dashboard.");
@@ -47,9 +48,9 @@ addEventListener("hashchange", redraw);
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || document.activeElement?.closest("input, textarea, select, dialog")) return;
   event.preventDefault();
-  if (!document.querySelector(SEARCH)) go("jobs");
+  if (!document.querySelector(SEARCH)) navigate("jobs");
   wantsSearch = true;
   draw();
 });
 drawWith(draw);
-keepFresh();
+runRefreshLoop();

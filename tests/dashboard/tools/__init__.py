@@ -22,7 +22,7 @@ def node_modules() -> Path:
     home.mkdir(exist_ok=True)
     stamp = home / "node_modules" / hashlib.sha256((HERE / "package-lock.json").read_bytes()).hexdigest()
     with (home / "lock").open("w") as lock:
-        # Test processes that run side by side install them once.
+        # The lock keeps parallel test processes from installing the tools at the same time.
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists():
             for manifest in HERE.glob("package*.json"):

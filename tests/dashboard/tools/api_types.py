@@ -13,7 +13,7 @@ def declarations() -> str:
     api = document()
     types = [f"type {name} = {type_of(schema)};" for name, schema in api["components"]["schemas"].items()]
     calls = [
-        f'"{verb.upper()} {path}": {{request: {request_of(operation)}, answer: {answer_of(operation)}}};'
+        f'"{verb.upper()} {path}": {{request: {request_of(operation)}, response: {response_of(operation)}}};'
         for path, operations in api["paths"].items()
         for verb, operation in operations.items()
     ]
@@ -22,7 +22,9 @@ def declarations() -> str:
 
 
 def request_of(operation: Schema) -> str:
-    """One object holds the parameters of path and query, and the body. Any id of an answer may be null."""
+    """Returns the type of a request: one object with the path parameters, the query parameters and the body.
+    Parameters may be null, because the ids in responses are nullable and are passed on unchecked.
+    """
     parameters = "".join(
         f'"{one["name"]}"{"" if one["required"] else "?"}: {type_of(one["schema"])} | null;'
         for one in operation.get("parameters", ())
@@ -31,8 +33,8 @@ def request_of(operation: Schema) -> str:
     return f"{{{parameters}}} & {json_of(operation.get('requestBody', {}))}"
 
 
-def answer_of(operation: Schema) -> str:
-    return json_of(next(answer for status, answer in operation["responses"].items() if status.startswith("2")))
+def response_of(operation: Schema) -> str:
+    return json_of(next(response for status, response in operation["responses"].items() if status.startswith("2")))
 
 
 def json_of(message: Schema) -> str:

@@ -1,26 +1,29 @@
-// Makes a change exactly once, even if the call has to be repeated on another node, and shows its effect.
+// Sends the API requests that change something, and then reloads the page's data. Each change carries an idempotency
+// key, so it takes effect only once even if the request is retried on another node.
 
 import { call } from "./client.js";
 import { reload } from "./readings.js";
-import { reader } from "./rights.js";
+import { currentUser } from "./rights.js";
 
-/** The latest change that is not known to have happened. If the reader tries it again, it keeps its key. */
+/** The latest change that has not been confirmed. If the user submits it again, it reuses its idempotency key. */
 let unconfirmed = { content: "", key: "" };
 
 /**
+ * Makes the change and returns the response. Throws a Problem if the request fails.
  * @template {import("./client.js").Endpoint} E
  * @param {E} endpoint @param {Api.Calls[E]["request"]} request
  */
 export async function change(endpoint, request) {
   const content = JSON.stringify([endpoint, request]);
-  // crypto.randomUUID is missing on plain HTTP.
+  // Browsers do not provide crypto.randomUUID to pages that are served over plain HTTP.
   if (content !== unconfirmed.content)
     unconfirmed = { content, key: crypto.getRandomValues(new BigUint64Array(2)).join("-") };
-  // A stated name would stand before the person's own in the audit trail.
-  const isPerson = reader()?.caller?.proof === "PROXY";
+  // If a proxy has authenticated the user, a Raftsched-Caller header would put "dashboard" before the user's name in
+  // the audit trail.
+  const isPerson = currentUser()?.caller?.proof === "PROXY"; // released name
   const headers = { "Idempotency-Key": unconfirmed.key, ...(!isPerson && { "Raftsched-Caller": "dashboard" }) };
-  const answer = await call(endpoint, request, { headers });
+  const response = await call(endpoint, request, { headers });
   unconfirmed = { content: "", key: "" };
-  reload(/** @type {{index?: number}} */ (answer).index);
-  return answer;
+  reload(/** @type {{index?: number}} */ (response).index);
+  return response;
 }

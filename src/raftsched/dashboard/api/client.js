@@ -1,16 +1,17 @@
-// Calls the REST API, on another node if need be. The types in `Api` are generated from its OpenAPI document.
+// Calls the REST API, and fails over to another node if necessary. The types in the namespace `Api` are generated from
+// the OpenAPI document by tests/dashboard/tools/api_types.py.
 
 import { noteNodeTime } from "../lib/time.js";
-import { credentials, HOME, moveTo, session, useToken } from "./session.js";
+import { credentials, HOME, session, switchNode, useToken } from "./session.js";
 
 /** @typedef {keyof Api.Calls} Endpoint */
 /** @typedef {{url?: string, token?: string, signal?: AbortSignal, headers?: Record<string, string>}} Options */
 
 const TIMEOUT_MS = 12_000;
-const NO_ANSWER = 0;
-const NODE_FAILURES = [NO_ANSWER, 502, 503, 504];
+const NO_RESPONSE = 0;
+const NODE_FAILURES = [NO_RESPONSE, 502, 503, 504];
 
-/** A refusal by the API, or the lack of an answer. */
+/** An error response from the API. The status is 0 if no response arrived. */
 export class Problem extends Error {
   /** @param {number} status @param {string} message */
   constructor(status, message) {
@@ -20,7 +21,7 @@ export class Problem extends Error {
 }
 
 /**
- * Lets a caught Problem through. Anything else is a fault of the page, and is thrown again.
+ * Returns a caught error if it is a Problem. Any other error is a bug in the dashboard, and is rethrown.
  * @param {unknown} error
  */
 export function asProblem(error) {
@@ -29,10 +30,10 @@ export function asProblem(error) {
 }
 
 /**
- * Tries one node after the other, unless `options.url` names the node to ask.
+ * Makes an API call and returns its response. Tries the nodes one after another, unless `options.url` names a node.
  * @template {Endpoint} E
  * @param {E} endpoint @param {Api.Calls[E]["request"]} request @param {Options} options
- * @returns {Promise<Api.Calls[E]["answer"]>}
+ * @returns {Promise<Api.Calls[E]["response"]>}
  */
 export async function call(endpoint, request, options = {}) {
   if (options.url) return send(options.url, endpoint, request, options);
@@ -41,9 +42,9 @@ export async function call(endpoint, request, options = {}) {
   let failure;
   for (const url of new Set([first, ...session.memberUrls, HOME])) {
     try {
-      const answer = await send(url, endpoint, request, options);
-      if (session.url === first) moveTo(url);
-      return answer;
+      const parsed = await send(url, endpoint, request, options);
+      if (session.url === first) switchNode(url);
+      return parsed;
     } catch (error) {
       const problem = asProblem(error);
       if (problem.status === 401) useToken("");
@@ -70,26 +71,29 @@ async function send(url, endpoint, request, { token, signal, headers }) {
     });
     text = await response.text();
   } catch {
-    // Browsers tell pages no details of a network failure.
-    throw new Problem(NO_ANSWER, "No node answers.");
+    // Browsers hide the details of a network failure from scripts.
+    throw new Problem(NO_RESPONSE, "No node responds.");
   }
   const date = response.headers.get("Date");
   if (date) noteNodeTime(Date.parse(date), sentMs);
   if (!response.headers.get("Content-Type")?.includes("json")) {
-    throw new Problem(response.status, `The answer (HTTP ${response.status}) does not come from a node.`);
+    throw new Problem(response.status, `The response (HTTP ${response.status}) does not come from a node.`);
   }
-  const answer = decode(text);
-  if (!response.ok) throw new Problem(response.status, answer.detail);
-  return answer;
+  const parsed = decode(text);
+  if (!response.ok) throw new Problem(response.status, parsed.detail);
+  return parsed;
 }
 
-/** @param {string} endpoint @param {object} request */
+/**
+ * Splits a request object into the path parameters, and the query or body, of an HTTP request.
+ * @param {string} endpoint @param {object} request
+ */
 function encode(endpoint, request) {
   const [method, template] = endpoint.split(" ");
   const path = template.replace(/{(\w+)}/g, (_, name) => encodeURIComponent(Reflect.get(request, name)));
   const fields = Object.entries(request).filter(([name]) => !template.includes(`{${name}}`));
   const hasBody = method !== "GET" && method !== "DELETE";
-  // A change always names its job or workflow by id, and another may have those digits as its name.
+  // Changes always address a job or workflow by id. Without `by=id`, "42" could match another job that is named "42".
   const query = new URLSearchParams(method !== "GET" && /{(job|workflow)_id}/.test(template) ? { by: "id" } : {});
   for (const [name, value] of hasBody ? [] : fields) {
     for (const item of [value].flat()) if (item) query.append(name, item);
@@ -99,16 +103,16 @@ function encode(endpoint, request) {
 }
 
 /**
- * Parses an answer. Numbers in a payload or result keep their digits, which JavaScript would round.
+ * Parses a response body. Numbers in a payload or result keep their exact digits, which JavaScript would round.
  * @param {string} text
  */
 function decode(text) {
-  const answer = JSON.parse(text);
+  const parsed = JSON.parse(text);
   const raw = Reflect.get(JSON, "rawJSON");
   /** @param {string} _ @param {unknown} value @param {{source: string}} [context] */
   const exact = (_, value, context) => (typeof value === "number" ? raw(context?.source) : value);
   for (const name of ["payload", "result"]) {
-    if (raw && answer[name]) answer[name] = JSON.parse(text, exact)[name];
+    if (raw && parsed[name]) parsed[name] = JSON.parse(text, exact)[name];
   }
-  return answer;
+  return parsed;
 }

@@ -1,9 +1,13 @@
-// Adds up failure groups, of which each page of the API counts a part.
+// Merges failure groups across API pages. A failure group is the set of failed executions with one cause, and each page
+// of the API counts only a part of each group.
 
 import { sum } from "../lib/format.js";
 import { iso, ms } from "../lib/time.js";
 
-/** @param {Api.FailureGroup[]} parts from the newest page to the oldest */
+/**
+ * Returns one group for each id, the largest first.
+ * @param {Api.FailureGroup[]} parts from the newest page to the oldest
+ */
 export function mergedGroups(parts) {
   return [...Map.groupBy(parts, ({ id }) => id).values()]
     .map((same) => ({

@@ -1,65 +1,71 @@
-// Keeps the answers that the page shows. A view calls `read` while it is drawn, and is drawn again when the answer
-// comes. Answers that no view asks for any more are dropped, so memory does not grow.
+// The cache of API responses. A view calls `read` while it renders, and gets a *reading*: the cached response with its
+// loading state. The page renders again when a response arrives. Entries that no view reads any more are dropped, so
+// memory does not grow.
 
 import { redraw } from "../lib/redraw.js";
 import { route } from "../lib/route.js";
 import { asProblem, call } from "./client.js";
-import { isReaderKnown, mayCall } from "./rights.js";
+import { isUserKnown, mayCall } from "./rights.js";
 
 /** @import {Endpoint, Problem} from "./client.js" */
 
 /**
  * @template T
  * @typedef {object} Reading
- * @property {T} [data] the latest answer, which outlasts a failed refresh
- * @property {Problem} [problem]
- * @property {boolean} pending the first answer to this request is not complete yet
- * @property {number} readMs
- * @property {boolean} [forbidden] the reader's role does not allow the call, so it was not made
+ * @property {T} [data] the latest response, which is kept if a refresh fails
+ * @property {Problem} [problem] the error of the latest request, if it failed
+ * @property {boolean} pending the first response to this request is not complete yet
+ * @property {number} readMs the time of the latest response, by the browser's clock
+ * @property {boolean} [forbidden] the user's role does not allow the call, so it was not made
  */
 
 /**
  * @typedef {object} Options
- * @property {number} [everyMs] the least time between two refreshes
- * @property {number} [pages] the most pages to fetch in order to fill the request's `limit`
- * @property {boolean} [all] fetches pages beyond the `limit` too
- * @property {boolean} [typed] the request follows the reader's input: it waits for a pause, and the old answer stays
- * @property {string} [url] the node to ask
+ * @property {number} [everyMs] the minimum time between two refreshes
+ * @property {number} [pages] the maximum number of pages to fetch in order to fill the request's `limit`
+ * @property {boolean} [all] also fetch the pages beyond the `limit`
+ * @property {boolean} [typed] the request changes as the user types: debounce it, and keep showing the old response
+ * @property {string} [url] the node to call, in place of the current node
  */
 
 /** @typedef {{items?: unknown[], nodes?: unknown[], next_cursor?: string | null}} Page */
 /**
+ * A cache entry. `path` is the route that created it, and `used` says that a view has read it since `dropUnused`.
  * @typedef {Reading<Page> & {endpoint: Endpoint, request: {limit?: number, cursor?: string}, options: Options,
- *   path: string, used: boolean, restMs: number, loading?: AbortController}} Entry
+ *   path: string, used: boolean, cooldownMs: number, loading?: AbortController}} Entry
  */
 
 const TYPING_PAUSE_MS = 200;
-const MOST_PAGES = 200;
-// A page costs a node up to 30 ms, so a long search is repeated rarely.
-const REST_PER_ROW_MS = 500;
-const MOST_COUNTED_ROWS = 50;
-const REST_PER_PAGE_MS = 2000;
+const MAX_PAGES = 200;
+// Each page of results costs a node up to 30 ms, so a search with many pages or rows waits longer between refreshes.
+const COOLDOWN_PER_ROW_MS = 500;
+const MAX_COUNTED_ROWS = 50;
+const COOLDOWN_PER_PAGE_MS = 2000;
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
 
 /**
+ * Returns the cached reading for a request, and starts loading it if it is not in the cache.
  * @template {Endpoint} E
  * @param {E} endpoint @param {Api.Calls[E]["request"]} request @param {Options} options
- * @returns {Reading<Api.Calls[E]["answer"]>}
+ * @returns {Reading<Api.Calls[E]["response"]>}
  */
 export function read(endpoint, request, options = {}) {
-  if (!mayCall(endpoint)) return { pending: !isReaderKnown(), forbidden: isReaderKnown(), readMs: 0 };
+  if (!mayCall(endpoint)) return { pending: !isUserKnown(), forbidden: isUserKnown(), readMs: 0 };
   const key = JSON.stringify([endpoint, request, options.url]);
-  const entry = entries.get(key) ?? begin(endpoint, request, options);
+  const entry = entries.get(key) ?? createEntry(endpoint, request, options);
   entries.set(key, entry);
   entry.used = true;
   entry.options = options;
-  return /** @type {Reading<Api.Calls[E]["answer"]>} */ (entry);
+  return /** @type {Reading<Api.Calls[E]["response"]>} */ (entry);
 }
 
-/** @param {Endpoint} endpoint @param {object} request @param {Options} options */
-function begin(endpoint, request, options) {
+/**
+ * Creates a cache entry and starts loading it. A `typed` request shows its predecessor's data meanwhile.
+ * @param {Endpoint} endpoint @param {object} request @param {Options} options
+ */
+function createEntry(endpoint, request, options) {
   const { path } = route();
   const earlier = [...entries.values()].find(
     (other) => options.typed && other.options.typed && other.endpoint === endpoint && other.path === path,
@@ -74,13 +80,13 @@ function begin(endpoint, request, options) {
     pending: true,
     used: true,
     readMs: 0,
-    restMs: 0,
+    cooldownMs: 0,
   };
   load(entry, { delayMs: earlier && TYPING_PAUSE_MS });
   return entry;
 }
 
-/** Drops the answers that were not read since the last call. */
+/** Drops the entries that no view has read since the previous call of this function. */
 export function dropUnused() {
   for (const [key, entry] of entries) {
     if (!entry.used) {
@@ -92,28 +98,28 @@ export function dropUnused() {
 }
 
 /**
- * Fetches the answers that are due, and draws them together.
- * @param {boolean} isDraining long lists then rest longer, since each row takes time from the backlog
+ * Fetches the responses that are due for a refresh, and then redraws the page once.
+ * @param {boolean} isDraining the cluster is draining a backlog, so refresh long lists less often
  */
 export async function refresh(isDraining) {
-  const due = [...entries.values()].filter(({ data, loading, readMs, restMs, options }) => {
-    const rows = isDraining ? Math.min(data?.items?.length ?? 0, MOST_COUNTED_ROWS) : 0;
-    return !loading && Date.now() - readMs >= Math.max(restMs, rows * REST_PER_ROW_MS, options.everyMs ?? 0);
+  const due = [...entries.values()].filter(({ data, loading, readMs, cooldownMs, options }) => {
+    const rows = isDraining ? Math.min(data?.items?.length ?? 0, MAX_COUNTED_ROWS) : 0;
+    return !loading && Date.now() - readMs >= Math.max(cooldownMs, rows * COOLDOWN_PER_ROW_MS, options.everyMs ?? 0);
   });
-  // A node that hangs must not hold up the answers of the others.
+  // Calls to individual members are not awaited, so that a hanging member cannot delay the other responses.
   for (const entry of due.filter(({ options }) => options.url)) load(entry).then(redraw);
   await Promise.all(due.filter(({ options }) => !options.url).map((entry) => load(entry)));
   redraw();
 }
 
 /**
- * Fetches all answers again.
- * @param {number} [minIndex] the Raft index of a change that they must show
+ * Fetches all responses again.
+ * @param {number} [minIndex] the Raft index of a change that the responses must include
  */
 export function reload(minIndex) {
   for (const entry of entries.values()) {
-    const isOfState = entry.endpoint.startsWith("GET") && entry.data && "index" in entry.data;
-    load(entry, { minIndex: isOfState ? minIndex : undefined }).then(redraw);
+    const readsReplicatedState = entry.endpoint.startsWith("GET") && entry.data && "index" in entry.data;
+    load(entry, { minIndex: readsReplicatedState ? minIndex : undefined }).then(redraw);
   }
 }
 
@@ -126,7 +132,12 @@ async function load(entry, { delayMs, minIndex } = {}) {
   try {
     const { data, pages } = await fetchPages(entry, signal, minIndex);
 
-    Object.assign(entry, { data, problem: undefined, readMs: Date.now(), restMs: (pages - 1) * REST_PER_PAGE_MS });
+    Object.assign(entry, {
+      data,
+      problem: undefined,
+      readMs: Date.now(),
+      cooldownMs: (pages - 1) * COOLDOWN_PER_PAGE_MS,
+    });
   } catch (error) {
     if (signal.aborted) return;
     entry.problem = asProblem(error);
@@ -139,7 +150,7 @@ async function load(entry, { delayMs, minIndex } = {}) {
 
 /** @param {Entry} entry @param {AbortSignal} signal @param {number} [minIndex] */
 async function fetchPages(entry, signal, minIndex) {
-  const { url, all, pages: most = MOST_PAGES } = entry.options;
+  const { url, all, pages: maxPages = MAX_PAGES } = entry.options;
   /** @type {Page} */
   let data = {};
   for (let pages = 1; ; pages++) {
@@ -149,7 +160,7 @@ async function fetchPages(entry, signal, minIndex) {
     const items = [...(data[list] ?? []), ...(page[list] ?? [])];
     data = { ...page, [list]: items };
     const isFull = !all && items.length >= (entry.request.limit ?? 0);
-    if (!page.next_cursor || isFull || pages === most) return { data, pages };
+    if (!page.next_cursor || isFull || pages === maxPages) return { data, pages };
     if (entry.pending) {
       entry.data = data;
       redraw();

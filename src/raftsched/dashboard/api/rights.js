@@ -1,29 +1,35 @@
-// Knows the reader and the calls that the reader may make. The page hides the rest; the API does the refusing.
+// Stores who the user is, and which API calls the user's role allows. The dashboard only hides the other pages and
+// buttons; the API enforces the roles.
 
-/** @type {Record<string, Api.CallName>} the node writes the name of each endpoint's call into the page */
+/**
+ * The name of each endpoint's API call. The node writes this table into index.html.
+ * @type {Record<string, Api.CallName>}
+ */
 const CALL_NAMES = JSON.parse(document.querySelector("meta[name=call-names]")?.getAttribute("content") ?? "{}");
 
 /** @type {{data?: Api.WhoAmIResponse, problem?: {status: number}, pending: boolean}} */
-let answer = { pending: true };
+let response = { pending: true };
 
-/** @param {typeof answer} whoAmI */
-export function noteReader(whoAmI) {
-  answer = whoAmI;
+/** @param {typeof response} whoAmI */
+export function setCurrentUser(whoAmI) {
+  response = whoAmI;
 }
 
-export const reader = () => answer.data;
+export const currentUser = () => response.data;
 
-export const isReaderKnown = () => !answer.pending;
+export const isUserKnown = () => !response.pending;
 
 /**
- * Allows everything if the node cannot tell, as one of an earlier release cannot.
+ * Whether the user may make this call. Allows every call if the node has no /api/whoami, as in older releases.
  * @param {Api.CallName} name
  */
 export const may = (name) =>
-  isReaderKnown() && answer.problem?.status !== 403 && (answer.data?.calls.includes(name) ?? true);
+  isUserKnown() && response.problem?.status !== 403 && (response.data?.calls.includes(name) ?? true);
 
 /** @param {keyof Api.Calls} endpoint */
 export const mayCall = (endpoint) => endpoint === "GET /api/whoami" || may(CALL_NAMES[endpoint]);
 
-/** Returns the only namespace that the reader sees, or the empty string. The status then has no counts. */
-export const ownNamespace = () => (may("GetLoad") ? "" : (reader()?.grant?.namespace ?? ""));
+/**
+ * Returns the namespace that the user's role is limited to, or "". For such a user, the cluster's status has no counts.
+ */
+export const ownNamespace = () => (may("GetLoad") ? "" : (currentUser()?.grant?.namespace ?? ""));

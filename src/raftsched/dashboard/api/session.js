@@ -1,10 +1,10 @@
-// Holds the token and the choice of node. The token lasts as long as the browser's tab.
+// Stores the access token, and the node that API calls go to. The token is kept until the browser tab is closed.
 
 import { redraw } from "../lib/redraw.js";
 
 const TOKEN_KEY = "raftsched.token";
 
-/** The address of the page itself. A proxy may have put it below a path. */
+/** The base URL from which the dashboard was loaded. Behind a proxy, it may include a path. */
 export const HOME = new URL(".", location.href).href.slice(0, -1);
 
 export const session = {
@@ -14,8 +14,8 @@ export const session = {
   url: HOME,
   /** @type {string[]} the nodes to try if that node fails */
   memberUrls: [],
-  /** The node that the page last had to leave, until the reader dismisses the message. */
-  leftUrl: "",
+  /** The node that the latest failover switched away from, until the user dismisses the notice. */
+  previousUrl: "",
 };
 
 /** @param {string} token the empty string signs out */
@@ -27,9 +27,9 @@ export function useToken(token) {
 }
 
 /** @param {string} url */
-export function moveTo(url) {
+export function switchNode(url) {
   if (url === session.url) return;
-  session.leftUrl = session.url;
+  session.previousUrl = session.url;
   session.url = url;
   redraw();
 }

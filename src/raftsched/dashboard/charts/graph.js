@@ -1,32 +1,44 @@
-// A workflow's graph. It scrolls like any other box, and a refresh touches only the steps that changed.
+// Draws a workflow's dependency graph as SVG. The graph scrolls like any other box, and a refresh updates only the
+// steps that changed.
 
 import { h } from "../lib/dom.js";
 import { layers } from "../lib/layers.js";
 import { isPhone } from "../lib/screen.js";
 import { ICONS } from "../ui/icon.js";
-import { rove } from "../ui/roving.js";
-import { look } from "../ui/status.js";
+import { moveFocus } from "../ui/roving.js";
+import { appearance } from "../ui/status.js";
 
 /** @import {Place} from "../lib/layers.js" */
 
 /**
- * A step's size, the distances between layers and between the steps of a layer, and the place of a step's texts.
- * A graph of more than `layers` or `abreast` is unreadable when it is shrunk. It becomes a map: steps without names,
- * stretched to the frame.
+ * The geometry of a left-to-right graph, in pixels: a step's size, the spacing of layers (`layer`) and of the steps in
+ * a layer (`rowSpacing`), and the positions of a step's name and icon.
+ * A graph with more than `layers` layers or `maxRows` rows is unreadable when it is scaled to fit. It is then drawn as
+ * a minimap: steps without names, stretched to fill the frame.
  */
 const ACROSS = {
   width: 168,
   height: 46,
   layer: 216,
-  beside: 60,
+  rowSpacing: 60,
   margin: 16,
   nameX: 32,
   iconY: 15,
   layers: 12,
-  abreast: 16,
+  maxRows: 16,
 };
-// On a phone the graph runs downwards, where the page has room.
-const DOWN = { width: 132, height: 46, layer: 74, beside: 140, margin: 8, nameX: 9, iconY: 24, layers: 30, abreast: 4 };
+// On a phone the graph runs from top to bottom, because the screen is narrow.
+const DOWN = {
+  width: 132,
+  height: 46,
+  layer: 74,
+  rowSpacing: 140,
+  margin: 8,
+  nameX: 9,
+  iconY: 24,
+  layers: 30,
+  maxRows: 4,
+};
 const NAME_LENGTH = 18;
 
 /** @typedef {typeof ACROSS} Geometry */
@@ -73,7 +85,7 @@ export function graph(nodes, { selected, select, whole }) {
         preserveAspectRatio: isMap && "none",
         role: "listbox",
         "aria-label": "Steps",
-        onkeydown: rove,
+        onkeydown: moveFocus,
       },
       edges,
       chosen &&
@@ -85,7 +97,7 @@ export function graph(nodes, { selected, select, whole }) {
   );
 }
 
-/** Scrolls the graph, but not the page, to the selected step if that is out of sight. */
+/** Scrolls the graph, but not the page, to the selected step if that step is out of view. */
 function reveal() {
   const frame = document.querySelector(".graph");
   const node = frame?.querySelector('[tabindex="0"]')?.getBoundingClientRect();
@@ -95,7 +107,11 @@ function reveal() {
   if (node.top < top || node.bottom > bottom) frame.scrollTop += (node.top + node.bottom - top - bottom) / 2;
 }
 
-/** @param {Api.NodeRun[]} nodes @param {string} shape @param {Geometry} geometry */
+/**
+ * Computes the positions and edges of a graph.
+ * @param {Api.NodeRun[]} nodes @param {string} shape the steps and their upstreams as text, which is the cache key
+ * @param {Geometry} geometry
+ */
 function layOut(nodes, shape, geometry) {
   const places = layers(nodes);
   const corners = places.map((place) => corner(place, geometry));
@@ -105,7 +121,7 @@ function layOut(nodes, shape, geometry) {
     places,
     width: Math.max(0, ...corners.map(([x]) => x)) + geometry.width + geometry.margin,
     height: Math.max(0, ...corners.map(([, y]) => y)) + geometry.height + geometry.margin,
-    isLarge: places.some(({ column, row }) => column >= geometry.layers || row >= geometry.abreast),
+    isLarge: places.some(({ column, row }) => column >= geometry.layers || row >= geometry.maxRows),
     edges: h(
       "g",
       {},
@@ -117,17 +133,17 @@ function layOut(nodes, shape, geometry) {
 }
 
 /**
- * Swaps a pair for a graph that runs downwards: between x and y, and along and across the edges.
+ * Converts between (along the edges, across the edges) and (x, y): swaps the pair if the graph runs top to bottom.
  * @param {Geometry} geometry @param {number} first @param {number} second
  */
-function turned(geometry, first, second) {
+function orient(geometry, first, second) {
   return geometry === DOWN ? [second, first] : [first, second];
 }
 
 /** @param {Place} place @param {Geometry} geometry */
 function corner({ column, row }, geometry) {
-  const { margin, layer, beside } = geometry;
-  return turned(geometry, margin + column * layer, margin + row * beside);
+  const { margin, layer, rowSpacing } = geometry;
+  return orient(geometry, margin + column * layer, margin + row * rowSpacing);
 }
 
 /** @param {Place} place @param {Geometry} geometry */
@@ -137,18 +153,18 @@ function edgesTo(place, geometry) {
 
 /** @param {Place} from @param {Place} to @param {Geometry} geometry */
 function edge(from, to, geometry) {
-  const { margin, layer, beside } = geometry;
-  const [length, breadth] = turned(geometry, geometry.width, geometry.height);
+  const { margin, layer, rowSpacing } = geometry;
+  const [length, breadth] = orient(geometry, geometry.width, geometry.height);
   const gap = layer - length;
   /** @param {number} along @param {number} across */
-  const point = (along, across) => turned(geometry, along, across).join(" ");
+  const point = (along, across) => orient(geometry, along, across).join(" ");
   /** @param {number} drop */
   const bend = (drop) => `c${point(gap / 2, 0)} ${point(gap / 2, drop)} ${point(gap, drop)}`;
-  const start = `M${point(margin + from.column * layer + length, margin + from.row * beside + breadth / 2)}`;
-  const drop = (to.row - from.row) * beside;
+  const start = `M${point(margin + from.column * layer + length, margin + from.row * rowSpacing + breadth / 2)}`;
+  const drop = (to.row - from.row) * rowSpacing;
   if (to.column === from.column + 1) return start + bend(drop);
-  // A longer edge runs between two rows, so that it does not seem to end at the steps on its way.
-  const aside = drop < 0 ? -beside / 2 : beside / 2;
+  // An edge that skips layers runs between two rows, so that it does not seem to end at the steps that it passes.
+  const aside = drop < 0 ? -rowSpacing / 2 : rowSpacing / 2;
   return `${start}${bend(aside)}l${point((to.column - from.column - 1) * layer - gap, 0)}${bend(drop - aside)}`;
 }
 
@@ -159,7 +175,7 @@ function edge(from, to, geometry) {
 function box(place, { status, isSelected, isTabStop }, select) {
   const { name } = place;
   const { width, height, nameX, iconY } = layout.geometry;
-  const { tone, shape, label } = look(status);
+  const { tone, shape, label } = appearance(status);
   const short = name.length > NAME_LENGTH ? `${name.slice(0, NAME_LENGTH - 8)}…${name.slice(-6)}` : name;
   return h(
     "g.node",

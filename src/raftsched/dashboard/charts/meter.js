@@ -1,10 +1,10 @@
-// A bar that fills from 0 to 1.
+// A progress bar for a fraction from 0 to 1.
 
 import { h } from "../lib/dom.js";
 
-/** @param {string} label @param {number} share @param {import("../ui/layout.js").Tone} tone */
-export function meter(label, share, tone = "busy") {
-  const percent = Math.floor(Math.min(share || 0, 1) * 100);
+/** @param {string} label @param {number} fraction @param {import("../ui/layout.js").Tone} tone */
+export function meter(label, fraction, tone = "busy") {
+  const percent = Math.floor(Math.min(fraction || 0, 1) * 100);
   return h(
     "svg.meter",
     { class: tone, role: "progressbar", "aria-label": label, "aria-valuenow": percent },

@@ -1,10 +1,11 @@
-// The axes around a chart. Marks are drawn on a square of 100 by 100, which stretches to the room there is.
+// Draws the axes around a chart. Callers draw in a 100 by 100 coordinate system, which stretches to the available
+// space.
 
 import { h } from "../lib/dom.js";
 import { roughly } from "../lib/format.js";
 
 /**
- * Returns a round number at or above a value, whose half is whole too.
+ * Rounds a value up to an even, round number, for the top of an axis. Half of that number labels the middle.
  * @param {number} value
  */
 export function ceiling(value) {
@@ -16,7 +17,7 @@ export function ceiling(value) {
 /**
  * @param {string} summary the chart in words @param {number} top the value at the upper edge
  * @param {string[]} labels spread evenly along the bottom @param {import("../lib/dom.js").Child} marks
- * @param {{tone?: import("../ui/layout.js").Tone, format?: (value: number) => string}} [look]
+ * @param {{tone?: import("../ui/layout.js").Tone, format?: (value: number) => string}} [style]
  */
 export function plot(summary, top, labels, marks, { tone = "busy", format = roughly } = {}) {
   return h(

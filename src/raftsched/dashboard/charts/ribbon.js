@@ -1,14 +1,15 @@
-// The ribbon: one cell for each scheduled time, oldest first. Its caption describes the cell that the reader points at.
+// Draws a ribbon: a strip with one coloured cell for each scheduled time, oldest first. The caption below it describes
+// the cell that has the pointer or the focus.
 
 import { h } from "../lib/dom.js";
 import { roughly } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { icon } from "../ui/icon.js";
-import { rove } from "../ui/roving.js";
-import { badge, look } from "../ui/status.js";
+import { moveFocus } from "../ui/roving.js";
+import { appearance, badge } from "../ui/status.js";
 
 /**
- * A cell stands for several `times` if they were skipped together.
+ * One cell of a ribbon. `times` is above 1 if the cell represents several scheduled times that were skipped together.
  * @typedef {{key: string, status: string | null, when: string, note: string, href: string, current?: boolean,
  *   times?: number}} Cell
  */
@@ -24,7 +25,7 @@ export function ribbon(cells) {
       {
         role: "toolbar",
         "aria-label": "Scheduled times, oldest first",
-        onkeydown: rove,
+        onkeydown: moveFocus,
         onmouseleave: () => point(""),
       },
       cells.toReversed().map((cell) => cellLink(cell, cell === pointed)),
@@ -41,7 +42,7 @@ function point(key) {
 
 /** @param {Cell} cell @param {boolean} isPointed */
 function cellLink({ key, status, when, note, href, current, times = 1 }, isPointed) {
-  const { tone, shape, label } = look(status);
+  const { tone, shape, label } = appearance(status);
   return h(
     "a",
     {

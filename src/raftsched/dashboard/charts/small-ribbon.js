@@ -1,8 +1,9 @@
-// A job's latest occurrences for a table's row. Failures stand taller and skips lie flat, so colour is not needed.
+// Draws a job's latest occurrences as a row of small bars, for the job list. Failures are tall and skips are flat, so
+// the chart can be read without colour.
 
 import { h } from "../lib/dom.js";
 import { moment } from "../lib/time.js";
-import { look, runStatus, skipReason } from "../ui/status.js";
+import { appearance, executionStatus, skipReason } from "../ui/status.js";
 
 export const SMALL_RIBBON_CELLS = 14;
 const STEP = 8;
@@ -31,7 +32,7 @@ export function smallRibbon(runs) {
 
 /** @param {Api.Run} run */
 function cell({ outcome, attempt, scheduled_for, skip_reason, skip_count, error }) {
-  const { tone, label } = look(runStatus({ status: outcome, attempt }));
+  const { tone, label } = appearance(executionStatus({ status: outcome, attempt }));
   const when = `${skip_count > 1 ? "Until " : ""}${moment(scheduled_for ?? 0)}`;
   return {
     tone,

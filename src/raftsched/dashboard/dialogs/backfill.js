@@ -1,20 +1,20 @@
-// Starts a backfill, and counts its ticks first.
+// The dialog that starts a backfill. It shows how many ticks the chosen period contains.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { count, plural } from "../lib/format.js";
-import { DAY_MS, fromWallTime, MINUTE_MS, now, readerZone, wallTime } from "../lib/time.js";
-import { ask } from "../ui/dialog.js";
+import { DAY_MS, fromWallTime, MINUTE_MS, now, userZone, wallTime } from "../lib/time.js";
+import { openDialog } from "../ui/dialog.js";
 import { field, fields } from "../ui/fields.js";
 import { notice } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { jobName } from "../ui/names.js";
 
 /** @param {Api.Job} job */
-export function askBackfill(job) {
+export function openBackfillDialog(job) {
   const form = { start: wallTime(now() - 7 * DAY_MS).slice(0, -3), end: wallTime(now()).slice(0, -3), seconds: "1" };
   const range = () => ({ job_id: job.job_id, start: fromWallTime(form.start), end: fromWallTime(form.end) });
-  const time = { type: "datetime-local", required: true, max: "9999-01-01T00:00", hint: readerZone() };
+  const time = { type: "datetime-local", required: true, max: "9999-01-01T00:00", hint: userZone() };
   const body = () => [
     fields(field("From", form, "start", time), field("Until", form, "end", time)),
     field("Seconds between runs", form, "seconds", { type: "number", min: 0.1, step: 0.1, required: true }),
@@ -31,5 +31,5 @@ export function askBackfill(job) {
       ),
   ];
   const submit = () => change("POST /api/backfills", { ...range(), interval: `${form.seconds}s` });
-  ask({ title: `Backfill ${jobName(job)}`, verb: "Start backfill", body, submit });
+  openDialog({ title: `Backfill ${jobName(job)}`, verb: "Start backfill", body, submit });
 }

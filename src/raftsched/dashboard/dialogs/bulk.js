@@ -1,4 +1,5 @@
-// Counts everything that matches a filter, and then acts on it. Items that appear after the count are spared.
+// The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
+// Items that are created after the count are not affected.
 
 import { change } from "../api/change.js";
 import { asProblem, call } from "../api/client.js";
@@ -6,7 +7,7 @@ import { h } from "../lib/dom.js";
 import { plural, sentence, words } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { action } from "../ui/action.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { code, facts, notice } from "../ui/layout.js";
 import { noteField } from "./pause.js";
 
@@ -14,16 +15,24 @@ import { noteField } from "./pause.js";
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
 const KINDS = {
-  REPLAY_DEAD_LETTERS: { verb: "Replay", noun: "dead letter", effect: "Each starts a new run.", final: false },
+  REPLAY_DEAD_LETTERS: { verb: "Replay", noun: "dead letter", effect: "Each starts a new execution.", final: false },
   DISCARD_DEAD_LETTERS: { verb: "Discard", noun: "dead letter", effect: "They can never be replayed.", final: true },
-  CANCEL_EXECUTIONS: { verb: "Cancel", noun: "unfinished run", effect: "Handlers are asked to stop.", final: true },
+  CANCEL_EXECUTIONS: {
+    verb: "Cancel",
+    noun: "unfinished execution",
+    effect: "Handlers are asked to stop.",
+    final: true,
+  },
   PAUSE_JOBS: { verb: "Pause", noun: "job", effect: "They do not fire until they are resumed.", final: false },
-  RESUME_JOBS: { verb: "Resume", noun: "paused job", effect: "Each catches up by its own policy.", final: false },
+  RESUME_JOBS: { verb: "Resume", noun: "paused job", effect: "Each job applies its catch-up policy.", final: false },
   CANCEL_JOBS: { verb: "Cancel", noun: "job", effect: "They never run again.", final: true },
-  DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history is deleted too, for good.", final: true },
+  DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history is also deleted permanently.", final: true },
 };
 
-/** @type {Record<keyof typeof KINDS, Api.CallName>} a bulk action needs the role of its single call */
+/**
+ * A bulk action requires the same permission as the equivalent call for a single item.
+ * @type {Record<keyof typeof KINDS, Api.CallName>}
+ */
 const SINGLE_CALLS = {
   REPLAY_DEAD_LETTERS: "ReplayDeadLetters",
   DISCARD_DEAD_LETTERS: "DiscardDeadLetters",
@@ -35,62 +44,66 @@ const SINGLE_CALLS = {
 };
 
 /**
+ * Returns the button that opens the dialog.
  * @param {string} label @param {keyof typeof KINDS} kind @param {Selection} selection
- * @param {string} [about] the selection in words, where its filter would say little
+ * @param {string} [about] a description of the selection, for a filter that is not readable by itself
  */
 export function bulkAction(label, kind, selection, about) {
-  return action(label, SINGLE_CALLS[kind], () => askBulk(kind, selection, about), {
-    look: KINDS[kind].final ? "bad" : undefined,
+  return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, selection, about), {
+    variant: KINDS[kind].final ? "bad" : undefined,
     about,
   });
 }
 
 /** @param {keyof typeof KINDS} kind @param {Selection} selection @param {string} [about] */
-async function askBulk(kind, selection, about) {
+async function openBulkDialog(kind, selection, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
   const form = { note: "" };
   /** @type {import("../api/readings.js").Reading<Counted>} */
-  const tally = { pending: true, readMs: 0 };
+  const counted = { pending: true, readMs: 0 };
   const body = () => [
     about && code(about),
     conditions(selection),
     h(
       "div",
       { role: "status" },
-      tally.problem
-        ? notice("bad", sentence(tally.problem.message))
+      counted.problem
+        ? notice("bad", sentence(counted.problem.message))
         : notice(
             final ? "warn" : "busy",
-            `${tally.pending ? "Counting…" : "Found"} ${plural(tally.data?.expected ?? 0, noun)}`,
+            `${counted.pending ? "Counting…" : "Found"} ${plural(counted.data?.expected ?? 0, noun)}`,
             effect,
           ),
     ),
     kind === "PAUSE_JOBS" && noteField(form),
   ];
-  const signal = ask({
+  const signal = openDialog({
     title: `${verb} ${noun}s`,
     verb: `${verb} them`,
     final,
     body,
-    ready: () => !tally.pending && !!tally.data?.expected,
-    submit: () => change("POST /api/bulk-actions", { ...request, ...tally.data, ...form }),
+    ready: () => !counted.pending && !!counted.data?.expected,
+    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...form }),
   });
   try {
-    for (let cursor = ""; tally.pending; redraw()) {
+    for (let cursor = ""; counted.pending; redraw()) {
       const page = await call("POST /api/bulk-actions:preview", { ...request, cursor }, { signal });
-      const due_jobs = tally.data?.due_jobs ?? page.due_jobs;
-      tally.data = { expected: (tally.data?.expected ?? 0) + page.count, newest_id: page.newest_id, due_jobs };
+      const due_jobs = counted.data?.due_jobs ?? page.due_jobs;
+      counted.data = { expected: (counted.data?.expected ?? 0) + page.count, newest_id: page.newest_id, due_jobs };
       cursor = page.next_cursor ?? "";
-      tally.pending = !!cursor;
+      counted.pending = !!cursor;
     }
   } catch (error) {
-    tally.problem = asProblem(error);
+    counted.problem = asProblem(error);
     redraw();
   }
 }
 
-/** @param {Selection} selection */
+/**
+ * Lists the filter's conditions.
+ * @param {Selection} selection
+ */
 function conditions({ jobs, executions }) {
   const set = Object.entries({ ...jobs, ...executions }).filter(([, value]) => value);
   if (!set.length) return h("p", {}, "No filter is set, so this applies to the whole cluster.");

@@ -1,11 +1,11 @@
-// Adds a calendar, or changes its days. Its windows stay as they are.
+// The dialog that adds a calendar, or edits its days. It leaves the calendar's time windows unchanged.
 
 import { change } from "../api/change.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 
 /** @param {string} namespace @param {Api.Calendar} [calendar] */
-export function askCalendar(namespace, calendar) {
+export function openCalendarDialog(namespace, calendar) {
   const form = { name: calendar?.name ?? "", dates: calendar?.dates.join("\n") ?? "" };
   const body = () => [
     !calendar &&
@@ -19,5 +19,5 @@ export function askCalendar(namespace, calendar) {
       dates: form.dates.match(/[^\s,]+/g) ?? [],
       windows: calendar?.windows,
     });
-  ask({ title: calendar ? `Edit ${calendar.name}` : "Add a calendar", verb: "Save", body, submit });
+  openDialog({ title: calendar ? `Edit ${calendar.name}` : "Add a calendar", verb: "Save", body, submit });
 }

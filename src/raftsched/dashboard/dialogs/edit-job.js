@@ -1,15 +1,15 @@
-// Edits a job, and shows the next ticks before and after the change. Only changed fields are sent.
+// The dialog that edits a job. It compares the next ticks before and after the edit, and sends only the changed fields.
 
 import { change } from "../api/change.js";
 import { h } from "../lib/dom.js";
-import { fromWallTime, readerZone, wallTime } from "../lib/time.js";
+import { fromWallTime, userZone, wallTime } from "../lib/time.js";
 import { scheduleOf } from "../panels/coming-ticks.js";
 import { comparison } from "../panels/comparison.js";
 import { dataOf, payloadFields } from "../ui/data.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { field, fields } from "../ui/fields.js";
 import { jobName } from "../ui/names.js";
-import { tell } from "../ui/toast.js";
+import { showToast } from "../ui/toast.js";
 
 /** @typedef {ReturnType<typeof formOf>} Form */
 
@@ -21,7 +21,7 @@ const OVERLAPS = {
 };
 
 /** @param {Api.Job} job */
-export function askEdit(job) {
+export function openEditDialog(job) {
   const form = formOf(job);
   const recurs = job.type === "recurring";
   const body = () =>
@@ -33,10 +33,10 @@ export function askEdit(job) {
     );
   async function submit() {
     await change("PATCH /api/jobs/{job_id}", { job_id: job.job_id, etag: job.etag, ...changes(job, form) });
-    tell("Saved.");
+    showToast("Saved.");
   }
   const ready = () => JSON.stringify(form) !== JSON.stringify(formOf(job));
-  ask({ title: `Edit ${jobName(job)}`, verb: "Save", broad: recurs, body, submit, ready });
+  openDialog({ title: `Edit ${jobName(job)}`, verb: "Save", broad: recurs, body, submit, ready });
 }
 
 /** @param {Api.Job} job */
@@ -64,7 +64,7 @@ function inputs(job, form) {
       job.cron && field("Time zone", form, "zone", { list: "zones" }),
       job.interval && field("Interval in seconds", form, "every", { ...number, min: 1, step: "any" }),
       job.run_at &&
-        field(`Runs at (${readerZone()})`, form, "runAt", {
+        field(`Runs at (${userZone()})`, form, "runAt", {
           type: "datetime-local",
           step: 1,
           max: "9999-01-01T00:00",
@@ -107,7 +107,7 @@ function changes(job, form) {
     ...(edited("priority") && { priority: Number(form.priority) }),
     ...(edited("attempts") && { max_attempts: Number(form.attempts) }),
     ...(edited("timeout") && { run_timeout: form.timeout ? `${form.timeout}s` : null }),
-    // The limit means something else under each policy.
+    // `overlap_limit` has a different meaning under each overlap policy, so a change of policy resets it.
     ...(edited("overlap") && { overlap: /** @type {keyof typeof OVERLAPS} */ (form.overlap), overlap_limit: 0 }),
     ...(edited("payload") && {
       ...payloadFields(form.payload, dataOf(job, "payload")),

@@ -1,13 +1,13 @@
-// Sets a new limit, or changes one.
+// The dialog that creates or edits a concurrency or rate limit.
 
 import { change } from "../api/change.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { field, fields } from "../ui/fields.js";
 
 const SCOPES = { QUEUE: "Queue", TENANT: "Tenant", HANDLER: "Handler" };
 
 /** @param {Api.Limit} [limit] */
-export function askLimit(limit) {
+export function openLimitDialog(limit) {
   const form = {
     scope: limit?.scope ?? "QUEUE",
     name: limit?.name ?? "",
@@ -23,8 +23,8 @@ export function askLimit(limit) {
         field("Applies to", form, "scope", { choices: SCOPES }),
         field("Name", form, "name", { required: true }),
       ],
-      field("Runs at once", form, "concurrency", number),
-      field("Runs per second", form, "rate", { ...number, min: 0.001, step: 0.001 }),
+      field("Concurrent executions", form, "concurrency", number),
+      field("Executions per second", form, "rate", { ...number, min: 0.001, step: 0.001 }),
       form.rate && field("Burst", form, "burst", { ...number, placeholder: "Same as the rate" }),
       form.scope === "TENANT" && field("Weight", form, "weight", { ...number, placeholder: "1" }),
     );
@@ -37,5 +37,5 @@ export function askLimit(limit) {
       burst: form.rate ? Number(form.burst) : 0,
       weight: form.scope === "TENANT" ? Number(form.weight) : 0,
     });
-  ask({ title: limit ? `Edit the limit on ${limit.name}` : "Set a limit", verb: "Save", body, submit });
+  openDialog({ title: limit ? `Edit the limit on ${limit.name}` : "Set a limit", verb: "Save", body, submit });
 }

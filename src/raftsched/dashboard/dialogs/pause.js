@@ -1,17 +1,17 @@
-// Asks for the reason of a pause.
+// The dialog that pauses a job, workflow or queue, with an optional reason.
 
 import { h } from "../lib/dom.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 
 /** @param {{note: string}} form */
 export const noteField = (form) =>
-  field("Reason", form, "note", { maxlength: 500, hint: "Optional. Anyone who wonders about the pause will see it." });
+  field("Reason", form, "note", { maxlength: 500, hint: "Optional. It is shown with the pause." });
 
 /** @param {string} name @param {string} effect @param {(note: string) => Promise<unknown>} pause */
-export function askPause(name, effect, pause) {
+export function openPauseDialog(name, effect, pause) {
   const form = { note: "" };
-  ask({
+  openDialog({
     title: `Pause ${name}`,
     verb: "Pause",
     body: () => [h("p", {}, effect), noteField(form)],

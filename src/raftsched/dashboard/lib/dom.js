@@ -1,7 +1,6 @@
-// Describes elements as plain objects, and updates the document to match them.
-//
-// Strings only ever become text nodes or attribute values, so users' texts stay text. Elements are changed in place,
-// so focus, selection, scroll positions and typed text survive a refresh.
+// A minimal virtual DOM: `h` describes elements as plain objects, and `render` updates the document to match them.
+// Strings only ever become text nodes or attribute values, so user data cannot inject HTML. Elements are updated in
+// place, so focus, selection, scroll positions and typed text survive a refresh.
 
 /**
  * Attributes by name. `key` identifies an item of a list, `on…` sets a listener, `style` is an object, and `mounted`
@@ -20,6 +19,7 @@ const PROPERTIES = /^(on[a-z]+|value|selected)$/;
 const drawnChildren = new WeakMap();
 
 /**
+ * Returns the description of an element.
  * @param {string} selector a tag and its classes, such as "p.muted"
  * @param {Props} props
  * @param {...Child} children
@@ -43,7 +43,7 @@ export function render(parent, children) {
   let next = parent.firstChild;
   for (const [id, view] of views) {
     const drawn = before.get(id) ?? { node: create(view, parent) };
-    // Moving a node would take its focus and selection away, so its siblings move around it.
+    // Moving a DOM node would clear its focus and selection. If the node has either, its siblings are moved instead.
     if (drawn.node === next || (drawn.view && isInUse(drawn.node))) next = drawn.node.nextSibling;
     else parent.insertBefore(drawn.node, next);
     update(drawn, view);
@@ -53,7 +53,8 @@ export function render(parent, children) {
 }
 
 /**
- * Flattens children. A child without a key is identified by its position, and absent siblings count.
+ * Flattens children and yields each with an id: its key, or else its position. Empty children keep their positions, so
+ * the ids of their siblings stay stable.
  * @param {Child[]} children @param {string} prefix
  * @returns {Generator<[string, View | string]>}
  */
@@ -66,7 +67,10 @@ function* identified(children, prefix) {
   }
 }
 
-/** @param {Node} node */
+/**
+ * Whether the node contains the selection or, if nothing is selected, the focus.
+ * @param {Node} node
+ */
 function isInUse(node) {
   const selection = getSelection();
   return node.contains(selection?.isCollapsed === false ? selection.anchorNode : document.activeElement);
@@ -101,7 +105,7 @@ function update(drawn, view) {
 /** @param {HTMLElement} element @param {string} name @param {unknown} value */
 function setProp(element, name, value) {
   if (name === "key" || name === "mounted") return;
-  // Setting the value that a field already has would wipe out a half-typed date or number.
+  // Assigning an input's current value again would erase a half-typed date or number.
   if (name === "value" && element instanceof HTMLInputElement && element.value === value) return;
   if (name === "style") Object.assign(element.style, value);
   else if (PROPERTIES.test(name)) Reflect.set(element, name, value ?? null);

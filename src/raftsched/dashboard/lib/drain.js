@@ -1,16 +1,17 @@
-// Estimates the end of a backlog from its recent sizes.
+// Estimates when a backlog will be drained, from its recent sizes.
 
 /** @typedef {{ms: number, size: number}} Sample */
 
 const WINDOW_MS = 20_000;
 
 /**
- * Returns the runs a second by which the backlog shrinks, and the time until it is gone; nothing if it does not shrink.
+ * Returns the backlog's drain rate in executions per second, and the time until it is empty. Returns undefined if the
+ * backlog is empty or not shrinking.
  * @param {Sample[]} samples at least one, oldest first
  */
 export function drain(samples) {
   const last = samples[samples.length - 1];
-  // The sizes before the peak say nothing about the way down.
+  // The rate is measured from the peak, because earlier samples show the backlog growing.
   const peak = samples
     .filter(({ ms }) => ms >= last.ms - WINDOW_MS)
     .reduce((high, one) => (one.size >= high.size ? one : high));

@@ -1,4 +1,4 @@
-// Writes numbers and names for people.
+// Formats numbers and names for display.
 
 const EXACT = new Intl.NumberFormat("en", { maximumFractionDigits: 3 });
 const ROUGH = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
@@ -16,17 +16,6 @@ export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "
 export function rate(perSecond) {
   return `${perSecond < 1 ? Number(perSecond.toPrecision(2)) : count(Math.round(perSecond))}/s`;
 }
-
-// Code, names in brackets, quoted notes and the error after a colon are users' texts.
-const EXECUTION_WORD =
-  /`[^`]*`|\([^)]*\)|".*"|: .*|(?<![\w./-])(?:[Ee]xecution(?= \d)|(?<=\d |such |the )execution(?=s?(?:[ ,]|\.?$)))/gs;
-
-/**
- * Says "run" where a node's sentence says "execution".
- * @param {string} text
- */
-export const inRunWords = (text) =>
-  text.replace(EXECUTION_WORD, (found) => ({ Execution: "Run", execution: "run" })[found] ?? found);
 
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,11 +1,14 @@
-// Lays out a graph without cycles in columns, so that every edge points right and few edges cross.
+// Lays out a directed acyclic graph in columns, so that every edge points right and few edges cross.
 
-/** @typedef {{name: string, column: number, row: number, before: Place[], after: Place[]}} Place */
+/**
+ * A node's position in the grid. `before` lists its upstreams, and `after` its downstreams.
+ * @typedef {{name: string, column: number, row: number, before: Place[], after: Place[]}} Place
+ */
 
 const SWEEPS = 2;
 
 /**
- * Returns each node's place, column by column and from the top.
+ * Returns the nodes' positions, column by column and from top to bottom.
  * @param {{name: string, depends_on: string[]}[]} nodes
  */
 export function layers(nodes) {
@@ -28,7 +31,7 @@ export function layers(nodes) {
 }
 
 /**
- * Puts each node one column after its last upstream, and each root one column before its first dependent.
+ * Puts each node one column after its last upstream, and each root one column before its first downstream.
  * @param {Place[]} places
  */
 function inColumns(places) {
@@ -53,8 +56,8 @@ function inColumns(places) {
 }
 
 /**
- * Moves each node towards the mean row of its neighbours on one side. Nodes that collide form a stack, which is
- * centred on their wishes.
+ * Moves each node towards the mean row of its upstreams or downstreams (the barycentre heuristic). Nodes that would
+ * overlap are stacked, and the stack is centred on their target rows.
  * @param {Place[]} column @param {"before" | "after"} side
  */
 function align(column, side) {

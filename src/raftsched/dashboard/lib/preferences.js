@@ -1,4 +1,4 @@
-// Remembers the reader's theme and time zone in this browser.
+// Stores the user's theme and time zone in the browser's local storage.
 
 import { redraw } from "./redraw.js";
 
@@ -7,7 +7,7 @@ export const preferences = {
   zone: localStorage.getItem("raftsched.zone") ?? "",
 };
 
-/** @param {keyof typeof preferences} name @param {string} value the empty string follows the system */
+/** @param {keyof typeof preferences} name @param {string} value the empty string means the system's setting */
 export function prefer(name, value) {
   preferences[name] = value;
   localStorage.setItem(`raftsched.${name}`, value);

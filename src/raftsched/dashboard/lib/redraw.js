@@ -1,9 +1,10 @@
-// Draws the page again after a change, at most once a frame.
+// Schedules a redraw of the page, at most once per animation frame.
 
-// A refresh between press and release could move a button from under the pointer. Not every release is reported.
-const LONGEST_PRESS_MS = 500;
+// Redraws are deferred while a pointer is pressed, because they could move a button away before the release. Browsers
+// do not report every release, so the deferral ends after this time.
+const MAX_PRESS_MS = 500;
 
-let heldUntilMs = 0;
+let deferredUntilMs = 0;
 let draw = () => {};
 let requested = false;
 
@@ -11,10 +12,10 @@ let requested = false;
 export function drawWith(drawPage) {
   draw = drawPage;
   addEventListener("pointerdown", () => {
-    heldUntilMs = performance.now() + LONGEST_PRESS_MS;
+    deferredUntilMs = performance.now() + MAX_PRESS_MS;
   });
   addEventListener("pointerup", () => {
-    heldUntilMs = 0;
+    deferredUntilMs = 0;
   });
   draw();
 }
@@ -24,7 +25,7 @@ export function redraw() {
   requested = true;
   requestAnimationFrame(() => {
     requested = false;
-    if (performance.now() < heldUntilMs) redraw();
+    if (performance.now() < deferredUntilMs) redraw();
     else draw();
   });
 }

@@ -1,4 +1,4 @@
-// Keeps the view in the address, as in #/jobs/42?day=2026-03-29, so that every view has a link.
+// Stores the current view in the URL's fragment, as in #/jobs/42?day=2026-03-29, so that every view has a link.
 
 import { redraw } from "./redraw.js";
 
@@ -23,7 +23,7 @@ export function href(path, query = {}) {
 }
 
 /**
- * Returns the link to this view with other parameters, on its first page.
+ * Returns the link to the current view with changed query parameters, reset to the first page of results.
  * @param {Query} changes
  */
 export function hrefWith(changes) {
@@ -32,16 +32,16 @@ export function hrefWith(changes) {
 }
 
 /**
- * Changes parameters without adding to the browser's history.
+ * Changes query parameters without adding an entry to the browser's history.
  * @param {Query} changes
  */
-export function refine(changes) {
+export function updateQuery(changes) {
   history.replaceState(null, "", hrefWith(changes));
   redraw();
 }
 
 /** @param {string} path @param {Query} [query] */
-export function go(path, query) {
+export function navigate(path, query) {
   location.hash = href(path, query);
 }
 

@@ -1,4 +1,4 @@
-// Tells a phone from a wider screen, for the layouts that a style sheet cannot switch.
+// Detects a phone-sized screen, for the layouts that CSS alone cannot switch.
 
 import { redraw } from "./redraw.js";
 

@@ -1,4 +1,4 @@
-// Writes times and durations, and reads the times that people type.
+// Formats times and durations, and parses the times that users type.
 
 import { preferences } from "./preferences.js";
 
@@ -20,15 +20,19 @@ const UNITS = [
 const offsetFormats = new Map();
 let skewMs = 0;
 
-/** Returns the node's time, so that ages are right on a laptop whose clock is wrong. */
+/** Returns the current time by the node's clock, so that ages are correct even if the browser's clock is wrong. */
 export const now = () => Date.now() + skewMs;
 
-/** @param {number} nodeMs an answer's Date header, which drops the milliseconds @param {number} sentMs */
+/**
+ * Updates the estimated clock skew between the browser and the node.
+ * @param {number} nodeMs a response's Date header, which is truncated to seconds
+ * @param {number} sentMs the browser's time when it sent the request
+ */
 export function noteNodeTime(nodeMs, sentMs) {
   skewMs = Math.min(Math.max(skewMs, nodeMs - Date.now()), nodeMs + 1000 - sentMs);
 }
 
-export const readerZone = () => preferences.zone || SYSTEM_ZONE;
+export const userZone = () => preferences.zone || SYSTEM_ZONE;
 
 /** @param {Instant} instant */
 export const ms = (instant) => new Date(instant).getTime();
@@ -48,7 +52,7 @@ export function offsetMs(instant, timeZone) {
 }
 
 /**
- * Tells whether the browser knows a time zone. The nodes' database may be newer.
+ * Whether the browser knows a time zone. The nodes' time zone database may be newer than the browser's.
  * @param {string} zone
  */
 export function knowsZone(zone) {
@@ -61,35 +65,42 @@ export function knowsZone(zone) {
 }
 
 /**
- * Returns the time on the zone's clocks, as in 2026-03-29T02:30:00.
+ * Returns the local time in a zone, as in 2026-03-29T02:30:00.
  * @param {Instant} instant
  */
-export const wallTime = (instant, zone = readerZone()) => iso(ms(instant) + offsetMs(instant, zone)).slice(0, -5);
+export const wallTime = (instant, zone = userZone()) => iso(ms(instant) + offsetMs(instant, zone)).slice(0, -5);
 
 /**
- * Reverses `wallTime`. A repeated time means its first instant, and a skipped time moves forward.
+ * Reverses `wallTime`. At a daylight saving change, a repeated time maps to its first instant, and a skipped time is
+ * shifted forward by the gap.
  * @param {string} text
  */
-export function fromWallTime(text, zone = readerZone()) {
+export function fromWallTime(text, zone = userZone()) {
   const wall = ms(`${text}Z`);
   const candidates = [-DAY_MS, DAY_MS].map((shift) => wall - offsetMs(wall + shift, zone));
   return iso(candidates.find((instant) => instant + offsetMs(instant, zone) === wall) ?? candidates[0]);
 }
 
-/** @param {Instant} instant */
-export const clock = (instant, zone = readerZone()) => wallTime(instant, zone).slice(-8).replace(/:00$/, "");
+/**
+ * Formats a time of day, as in "02:30" or "02:30:15".
+ * @param {Instant} instant
+ */
+export const clock = (instant, zone = userZone()) => wallTime(instant, zone).slice(-8).replace(/:00$/, "");
 
 /** @param {Instant} instant */
-export function day(instant, zone = readerZone()) {
+export function day(instant, zone = userZone()) {
   const [weekday, date, month, year] = new Date(`${wallTime(instant, zone)}Z`).toUTCString().split(/,? /);
   return `${weekday} ${Number(date)} ${month}${iso(now()).startsWith(year) ? "" : ` ${year}`}`;
 }
 
-/** @param {Instant} instant */
-export const moment = (instant, zone = readerZone()) => `${day(instant, zone)}, ${clock(instant, zone)}`;
+/**
+ * Formats a date and time, as in "Sun 29 Mar, 02:30".
+ * @param {Instant} instant
+ */
+export const moment = (instant, zone = userZone()) => `${day(instant, zone)}, ${clock(instant, zone)}`;
 
 /**
- * Writes "2m4s", like the nodes' sentences and the command line.
+ * Formats a duration as in "2m4s", like the API's messages and the command line.
  * @param {number} lengthMs @param {number} units the number of units to show, from the largest
  */
 export function duration(lengthMs, units = 2) {

@@ -1,4 +1,4 @@
-// Open and resolved alerts, the rules that raise them, and the channels that deliver them.
+// The Alerts page: open and resolved alerts, the rules that raise them, and the channels that deliver them.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
@@ -13,18 +13,18 @@ import { inNamespace } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
-import { tell } from "../ui/toast.js";
+import { showToast } from "../ui/toast.js";
 
 const RARELY = { everyMs: 9000 };
-const SHOWN_TROUBLES = 3;
+const SHOWN_CHANNEL_ERRORS = 3;
 
 export function alertsPage() {
   const open = read("GET /api/alerts", { limit: 1000 }, { all: true });
   const allChannels = read("GET /api/alert-channels", { limit: 1000 });
-  const troubled = allChannels.data?.items.filter(({ health }) => health?.error) ?? [];
+  const failing = allChannels.data?.items.filter(({ health }) => health?.error) ?? [];
   return [
     heading("Alerts", { detail: "The cluster's alarms, and jobs that breach a rule" }),
-    troubled.length > 0 && h("div.stack.tight", {}, troubles(troubled)),
+    failing.length > 0 && h("div.stack.tight", {}, channelNotices(failing)),
     loaded(open, ({ items }) =>
       items.length ? card("Open", plural(items.length, "alert"), alertGroups(items)) : notice("good", "No open alerts"),
     ),
@@ -88,7 +88,10 @@ function rules(all) {
   ]);
 }
 
-/** @param {Api.AlertRule} rule */
+/**
+ * Describes the jobs that a rule applies to.
+ * @param {Api.AlertRule} rule
+ */
 function watched({ job_id, job_name, queue, handler, labels }) {
   const conditions = [
     ...Object.entries({ job: job_name || job_id, queue, handler }).filter(([, value]) => value),
@@ -111,34 +114,34 @@ function delivery({ health }) {
   return health ? twoLines(badge(health.status), health.attempt_time && ago(health.attempt_time)) : NOTHING;
 }
 
-/** @param {Api.AlertChannel[]} troubled */
-function troubles(troubled) {
-  const more = troubled.length - SHOWN_TROUBLES;
+/** @param {Api.AlertChannel[]} failing */
+function channelNotices(failing) {
+  const more = failing.length - SHOWN_CHANNEL_ERRORS;
   return [
-    troubled.slice(0, SHOWN_TROUBLES).map(({ name, health }) => health && trouble(name, health)),
+    failing.slice(0, SHOWN_CHANNEL_ERRORS).map(({ name, health }) => health && channelNotice(name, health)),
     more > 0 && h("p.muted", {}, `And ${plural(more, "other channel")}; see Channels below.`),
   ];
 }
 
 /** @param {string} name @param {Api.ChannelHealth} health */
-function trouble(name, { status, error, since_time, retry_time }) {
+function channelNotice(name, { status, error, since_time, retry_time }) {
   const since = since_time && ["First failure ", ago(since_time), ". "];
   const detail = [h("span.clamped", {}, error), since];
   if (status === "THROTTLED" && retry_time) {
-    return notice("warn", `The channel ${name} waits`, [
+    return notice("warn", `The channel ${name} is throttled`, [
       detail,
-      `Its receiver wants nothing before ${moment(retry_time)}.`,
+      `Its receiver has asked for no messages before ${moment(retry_time)}.`,
     ]);
   }
   async function sendTest() {
     await change("POST /api/alert-channels/{name}:test", { name });
-    tell("The test message is on its way.");
+    showToast("The test message is being sent.");
   }
   const isStopped = status === "STOPPED";
   return notice(
     "bad",
     `The channel ${name} is ${isStopped ? "stopped" : "failing"}`,
-    [detail, isStopped ? "Its messages wait until a test arrives." : "Its messages are tried again."],
+    [detail, isStopped ? "Delivery resumes when a test message succeeds." : "Delivery is being retried."],
     action("Send a test", "TestAlertChannel", sendTest, { about: `to ${name}` }),
   );
 }

@@ -1,17 +1,17 @@
-// The things that move ticks: calendars and clock changes.
+// The Calendars page: the calendars of days that schedules avoid, and the coming daylight saving changes.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { may, ownNamespace } from "../api/rights.js";
-import { askCalendar } from "../dialogs/calendar.js";
-import { finalAction } from "../dialogs/final.js";
+import { openCalendarDialog } from "../dialogs/calendar.js";
+import { irreversibleAction } from "../dialogs/final.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { day, moment, ms, now, wallTime } from "../lib/time.js";
 import { clockChanges } from "../panels/clock-changes.js";
 import { action } from "../ui/action.js";
-import { exact } from "../ui/filters.js";
+import { exactFilter } from "../ui/filters.js";
 import { card, empty, heading } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { table, twoLines } from "../ui/table.js";
@@ -24,12 +24,12 @@ export function calendarsPage() {
   return [
     heading("Calendars", {
       detail: "Holidays, freezes and clock changes",
-      actions: action("Add a calendar", "PutCalendar", () => askCalendar(namespace), { look: "primary" }),
+      actions: action("Add a calendar", "PutCalendar", () => openCalendarDialog(namespace), { variant: "primary" }),
     }),
     card(
       `Calendars in ${namespace}`,
-      exact("namespace", "Another namespace"),
-      paged(reading, empty("No calendars", "A calendar names the days that schedules leave out."), (calendars) =>
+      exactFilter("namespace", "Another namespace"),
+      paged(reading, empty("No calendars", "A calendar names the days that schedules exclude."), (calendars) =>
         table(calendars, ({ name }) => name, [
           [
             "Calendar",
@@ -49,7 +49,10 @@ export function calendarsPage() {
   ];
 }
 
-/** @param {Api.Calendar} calendar */
+/**
+ * Lists the calendar's time windows and days that are not over yet.
+ * @param {Api.Calendar} calendar
+ */
 function coming({ dates, windows }) {
   const today = wallTime(now()).slice(0, 10);
   const all = [
@@ -69,8 +72,8 @@ function coming({ dates, windows }) {
 function actions(calendar) {
   const { namespace, name } = calendar;
   return [
-    action("Edit", "PutCalendar", () => askCalendar(namespace, calendar), { about: name }),
-    finalAction("Delete", "DeleteCalendar", name, "The calendar is removed, unless a schedule uses it.", () =>
+    action("Edit", "PutCalendar", () => openCalendarDialog(namespace, calendar), { about: name }),
+    irreversibleAction("Delete", "DeleteCalendar", name, "The calendar is removed, unless a schedule uses it.", () =>
       change("DELETE /api/calendars/{name}", { namespace, name }),
     ),
   ];

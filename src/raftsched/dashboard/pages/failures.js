@@ -1,4 +1,4 @@
-// Dead letters and runs that wait for a retry, grouped by cause.
+// The Failures page: dead letters and executions that await a retry, grouped by cause.
 
 import { mergedGroups } from "../api/failures.js";
 import { read } from "../api/readings.js";
@@ -7,7 +7,7 @@ import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { chip, exact, filters, period, search, since } from "../ui/filters.js";
+import { chip, exactFilter, filters, period, search, since } from "../ui/filters.js";
 import { empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { age, loaded } from "../ui/loaded.js";
 import { className, graphLink, latestMessage, stepName } from "../ui/names.js";
@@ -23,20 +23,20 @@ export function failuresPage() {
   const isFiltered = Object.values(executions).some(Boolean);
   return [
     heading("Failures", {
-      detail: "Dead letters have failed for good, and stay until you replay or discard them",
+      detail: "Dead letters have failed permanently, and stay until you replay or discard them",
       actions: groups.some(({ dead_letters }) => dead_letters) && [
         bulkAction("Replay all", "REPLAY_DEAD_LETTERS", { executions }),
         bulkAction("Discard all", "DISCARD_DEAD_LETTERS", { executions }),
       ],
     }),
-    filters(search("Search in errors"), period(), exact("handler"), exact("namespace"), chip("cause")),
+    filters(search("Search in errors"), period(), exactFilter("handler"), exactFilter("namespace"), chip("cause")),
     bulkProgress(),
     age(reading),
     loaded(reading, ({ next_cursor }) => [
       next_cursor &&
         notice(
           "busy",
-          reading.pending ? "Counting…" : "These counts cover only the newest runs.",
+          reading.pending ? "Counting…" : "These counts cover only the newest executions.",
           "Replay and Discard count all matches before they act.",
         ),
       groups
@@ -110,8 +110,9 @@ function groupCard(group, selection) {
       h(
         "div.row.links",
         {},
-        example && link(`Latest: ${example.job_name || `run ${example.execution_id}`}`, `runs/${example.execution_id}`),
-        link("All runs", "runs", { ...route().query, q: undefined, cause: id, status: "unresolved" }),
+        example &&
+          link(`Latest: ${example.job_name || `execution ${example.execution_id}`}`, `runs/${example.execution_id}`),
+        link("All executions", "runs", { ...route().query, q: undefined, cause: id, status: "unresolved" }),
       ),
     ),
   );

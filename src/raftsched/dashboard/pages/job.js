@@ -1,18 +1,18 @@
-// One job: why it does or does not run, its past, its future, and its settings.
+// The page of one job: why it is or is not running, its history, its next ticks, and its settings.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
-import { askEdit } from "../dialogs/edit-job.js";
+import { openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
-import { askPause } from "../dialogs/pause.js";
-import { askTrigger } from "../dialogs/trigger.js";
-import { go, route } from "../lib/route.js";
+import { openPauseDialog } from "../dialogs/pause.js";
+import { openTriggerDialog } from "../dialogs/trigger.js";
+import { navigate, route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
 import { backfills, hasRunningBackfill } from "../panels/backfills.js";
 import { comingTicks } from "../panels/coming-ticks.js";
 import { explainJob } from "../panels/explanation.js";
 import { hasQueuedRun, occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
-import { isWaiting, retryJob, unfinishedRuns } from "../panels/retries.js";
+import { isWaiting, retryJob, unfinishedExecutions } from "../panels/retries.js";
 import { settings } from "../panels/settings.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
@@ -20,7 +20,7 @@ import { card, columns, empty, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { graphLink, jobName, scheduleName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
-import { tell } from "../ui/toast.js";
+import { showToast } from "../ui/toast.js";
 
 const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"];
 
@@ -32,8 +32,8 @@ export function jobPage(id) {
     const recurs = job.type === "recurring";
     const audit = read("GET /api/audit", { job_id, limit: 5 }, { everyMs: 9000, pages: 5 });
     const changes = card(
-      "Changes",
-      link("All changes", "changes", { job: job_id ?? "" }),
+      "Audit",
+      link("All records", "changes", { job: job_id ?? "" }),
       loaded(audit, ({ items }) => (items.length ? auditList(items) : empty("No recent changes"))),
     );
     return [
@@ -64,31 +64,32 @@ function actions(job) {
   const name = jobName(job);
   const isOpen = STILL_TO_RUN.includes(status ?? "");
   const pause = () =>
-    askPause(name, "The job does not fire until it is resumed. Runs under way go on.", (note) =>
+    openPauseDialog(name, "The job does not fire until it is resumed. Executions in progress continue.", (note) =>
       change("POST /api/jobs/{job_id}:pause", { job_id, note }),
     );
-  const unfinished = unfinishedRuns(job).data?.items ?? [];
+  const unfinished = unfinishedExecutions(job).data?.items ?? [];
   const retries = unfinished.some(isWaiting);
-  // A completed job has no state for a pause, which holds only its queued runs and its backfill.
+  // A COMPLETED job can still be paused, which stops its queued runs and its backfill. Its status stays COMPLETED, so
+  // only `pause_time` shows the pause.
   const isCompleted = status === "COMPLETED";
-  const isHeld = isCompleted && !!job.pause_time;
-  const owesRuns = isCompleted && (isHeld || hasQueuedRun(job) || hasRunningBackfill(job));
+  const isPaused = isCompleted && !!job.pause_time;
+  const hasPendingRuns = isCompleted && (isPaused || hasQueuedRun(job) || hasRunningBackfill(job));
   return [
-    retries && action("Retry now", "RetryJob", () => retryJob(job), { look: "primary" }),
+    retries && action("Retry now", "RetryJob", () => retryJob(job), { variant: "primary" }),
     status !== "CANCELLED" &&
-      action("Run now", "TriggerJob", () => askTrigger(job), { look: retries ? undefined : "primary" }),
-    status === "PAUSED" || isHeld
+      action("Run now", "TriggerJob", () => openTriggerDialog(job), { variant: retries ? undefined : "primary" }),
+    status === "PAUSED" || isPaused
       ? action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
-      : (isOpen || owesRuns) && action("Pause", "PauseJob", pause),
-    isOpen && action("Edit", "UpdateJob", () => askEdit(job)),
-    (isOpen || status === "ACTIVE" || owesRuns || (isCompleted && unfinished.length > 0)) &&
+      : (isOpen || hasPendingRuns) && action("Pause", "PauseJob", pause),
+    isOpen && action("Edit", "UpdateJob", () => openEditDialog(job)),
+    (isOpen || status === "ACTIVE" || hasPendingRuns || (isCompleted && unfinished.length > 0)) &&
       endJob("Cancel", job, "The job never runs again, and its history stays.", () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),
       ),
     endJob("Delete", job, "The job and its history are removed.", async () => {
       await change("POST /api/jobs/{job_id}:delete", { job_id });
-      tell(`Deleted ${name}.`);
-      go("jobs");
+      showToast(`Deleted ${name}.`);
+      navigate("jobs");
     }),
   ];
 }

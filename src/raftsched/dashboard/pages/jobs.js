@@ -1,4 +1,4 @@
-// The list of jobs, with search, filters, and actions on all that match.
+// The Jobs page: a list with search and filters, and bulk actions on all matching jobs.
 
 import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
@@ -10,11 +10,11 @@ import { count } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { byName, chip, chosen, exact, filter, filters, search } from "../ui/filters.js";
+import { byName, chip, chosen, exactFilter, filter, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { graphLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
-import { badge, runStatus } from "../ui/status.js";
+import { badge, executionStatus } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 
@@ -75,7 +75,7 @@ export function jobsPage() {
           h("span.muted.lead", {}, isFiltered ? "All that match:" : "All jobs:"),
           bulkAction("Pause", "PAUSE_JOBS", selection),
           bulkAction("Resume", "RESUME_JOBS", selection),
-          // Two tired clicks must not end every job of the cluster.
+          // Cancel and Delete require a filter, so that two careless clicks cannot end every job in the cluster.
           isFiltered && [
             bulkAction("Cancel", "CANCEL_JOBS", selection),
             bulkAction("Delete", "DELETE_JOBS", selection),
@@ -87,8 +87,8 @@ export function jobsPage() {
       filter("Schedule", "kind", { choices: JOB_KINDS }),
       filter("Status", "status", { choices: STATUSES }),
       filter("Last run", "outcome", { choices: OUTCOMES }),
-      exact("handler"),
-      exact("namespace"),
+      exactFilter("handler"),
+      exactFilter("namespace"),
       filter("Order", "order", { choices: ORDERS }),
       chip("queue"),
       chip("label"),
@@ -100,7 +100,7 @@ export function jobsPage() {
 }
 
 /**
- * Tells whether a job's status adds nothing to its last and next run.
+ * Whether a job's status is evident from its last and next run, so that the list need not show it.
  * @param {Api.Job} job
  */
 const hasPlainStatus = ({ status }) => ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEAD_LETTER"].includes(status ?? "");
@@ -115,7 +115,7 @@ function jobTable(jobs) {
         name: link(jobName(job), `jobs/${job.job_id}`),
         status: badge(
           job.last_run && hasPlainStatus(job)
-            ? runStatus({ status: job.last_run.outcome, attempt: job.last_run.attempt })
+            ? executionStatus({ status: job.last_run.outcome, attempt: job.last_run.attempt })
             : job.status,
         ),
         detail: [job.namespace !== "default" && `${job.namespace} · `, scheduleName(job)],
@@ -145,7 +145,7 @@ function lastRun({ execution_id, outcome, attempt, end_time, scheduled_for, erro
   return h(
     "a.caption",
     { href: href(`runs/${execution_id}`), title: error || undefined },
-    badge(runStatus({ status: outcome, attempt })),
+    badge(executionStatus({ status: outcome, attempt })),
     h("span.detail", {}, ago(end_time ?? scheduled_for)),
   );
 }

@@ -1,11 +1,11 @@
-// Limits on queues, tenants and handlers, and how full each is.
+// The Limits page: the concurrency and rate limits on queues, tenants and handlers, with their current usage.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { may } from "../api/rights.js";
 import { meter } from "../charts/meter.js";
-import { finalAction } from "../dialogs/final.js";
-import { askLimit } from "../dialogs/limit.js";
+import { irreversibleAction } from "../dialogs/final.js";
+import { openLimitDialog } from "../dialogs/limit.js";
 import { count, words } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { action } from "../ui/action.js";
@@ -19,10 +19,10 @@ export function limitsPage() {
   return [
     heading("Limits", {
       detail: "Bounds on concurrency and rate, exact for the whole cluster",
-      actions: action("Set a limit", "PutLimit", () => askLimit(), { look: "primary" }),
+      actions: action("Set a limit", "PutLimit", () => openLimitDialog(), { variant: "primary" }),
     }),
     sheet(
-      paged(reading, empty("No limits", "Runs start as fast as workers take them."), (limits) =>
+      paged(reading, empty("No limits", "Executions start as fast as workers lease them."), (limits) =>
         table(limits, ({ scope, name }) => `${scope} ${name}`, [
           [
             "Limit",
@@ -62,9 +62,13 @@ function actions(limit) {
   const { scope, name } = limit;
   const about = `the limit on ${name}`;
   return [
-    action("Edit", "PutLimit", () => askLimit(limit), { about }),
-    finalAction("Delete", "DeleteLimit", about, "Runs that it holds back start at once.", () =>
-      change("DELETE /api/limits/{scope}/{name}", { scope, name }),
+    action("Edit", "PutLimit", () => openLimitDialog(limit), { about }),
+    irreversibleAction(
+      "Delete",
+      "DeleteLimit",
+      about,
+      "The executions that it throttles become available to workers immediately.",
+      () => change("DELETE /api/limits/{scope}/{name}", { scope, name }),
     ),
   ];
 }

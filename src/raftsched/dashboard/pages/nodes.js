@@ -1,4 +1,4 @@
-// The cluster's members, each by its own account.
+// The Nodes page: the cluster's members, each with the health, log position and digest that it reports.
 
 import { members, status } from "../api/cluster.js";
 import { ownNamespace } from "../api/rights.js";
@@ -12,9 +12,9 @@ import { table, twoLines } from "../ui/table.js";
 export function nodesPage() {
   return [
     heading("Nodes", { detail: "Each node holds all data. Nodes at the same entry have the same digest" }),
-    loaded(status(), (seen) => [
-      seen.alarms.map(({ message }) => notice("bad", prose(sentence(message)))),
-      [...seen.level_held_back_by, ...seen.warnings].map((text) => notice("warn", prose(sentence(text)))),
+    loaded(status(), (cluster) => [
+      cluster.alarms.map(({ message }) => notice("bad", prose(sentence(message)))),
+      [...cluster.level_held_back_by, ...cluster.warnings].map((text) => notice("warn", prose(sentence(text)))),
       sheet(
         table(members(), ({ id }) => id, [
           [
@@ -26,24 +26,24 @@ export function nodesPage() {
           [
             "Role",
             ({ id, role }) =>
-              id === seen.leader ? h("strong", {}, "Leader") : role === "LEARNER" ? "Learner" : "Follower",
+              id === cluster.leader ? h("strong", {}, "Leader") : role === "LEARNER" ? "Learner" : "Follower",
           ],
           ["Release", ({ version }) => version || NOTHING],
-          ["Entry", ({ own }) => (own ? count(own.applied_index) : NOTHING), "number"],
-          ["Digest", ({ own }) => (own ? code(own.state_digest.slice(0, 12)) : NOTHING), "number"],
+          ["Entry", ({ ownStatus }) => (ownStatus ? count(ownStatus.applied_index) : NOTHING), "number"],
+          ["Digest", ({ ownStatus }) => (ownStatus ? code(ownStatus.state_digest.slice(0, 12)) : NOTHING), "number"],
         ]),
       ),
       card(
         "Cluster",
-        `according to node ${seen.node}`,
+        `according to node ${cluster.node}`,
         facts({
-          Name: seen.cluster_id,
-          Quorum: seen.has_quorum ? "Yes" : "No",
-          Term: count(seen.term),
-          Log: `Entries ${count(seen.first_log_index)} to ${count(seen.commit_index)}`,
-          Level: `${seen.level} of ${seen.highest_level}`,
-          Stored: !ownNamespace() && `${plural(seen.jobs, "job")}, ${plural(seen.executions, "run")}`,
-          "Time zone data": seen.time_zone_database,
+          Name: cluster.cluster_id,
+          Quorum: cluster.has_quorum ? "Yes" : "No",
+          Term: count(cluster.term),
+          Log: `Entries ${count(cluster.first_log_index)} to ${count(cluster.commit_index)}`,
+          Level: `${cluster.level} of ${cluster.highest_level}`,
+          Stored: !ownNamespace() && `${plural(cluster.jobs, "job")}, ${plural(cluster.executions, "execution")}`,
+          "Time zone data": cluster.time_zone_database,
         }),
       ),
     ]),

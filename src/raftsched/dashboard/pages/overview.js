@@ -1,4 +1,4 @@
-// The overview: is the cluster healthy, and what waits, fails and runs?
+// The Overview page: the cluster's health, its backlog and load, and the current failures and executions.
 
 import { openAlerts, status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
@@ -9,13 +9,13 @@ import { href } from "../lib/route.js";
 import { clock, duration, durationMs, MINUTE_MS, ms, now } from "../lib/time.js";
 import { alertGroups } from "../panels/alert-groups.js";
 import { backlog } from "../panels/backlog.js";
+import { executionTable } from "../panels/execution-table.js";
 import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
-import { runTable } from "../panels/run-table.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
-import { className, latestMessage, runName } from "../ui/names.js";
+import { className, executionName, latestMessage } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { NO_JOBS } from "./jobs.js";
@@ -56,7 +56,10 @@ export function overviewPage() {
   ];
 }
 
-/** The verdict, the load, the queues and the workers belong to all namespaces, so this overview does without them. */
+/**
+ * Returns the overview for a user who is limited to one namespace. It omits the health, the load, the queues and the
+ * workers, because those span all namespaces.
+ */
 function namespaceOverview() {
   const latest = read("GET /api/executions", { limit: 2 * ROWS }, RARELY);
   return [
@@ -73,17 +76,20 @@ function namespaceOverview() {
       card("Running now", link("All running", "runs", { status: "running" }), running(undefined)),
     ),
     card(
-      "Latest runs",
-      link("All runs", "runs"),
-      loaded(latest, ({ items }) => (items.length ? runTable(items) : empty("No runs yet"))),
+      "Latest executions",
+      link("All executions", "runs"),
+      loaded(latest, ({ items }) => (items.length ? executionTable(items) : empty("No executions yet"))),
     ),
   ];
 }
 
-/** @param {Api.GetLoadResponse | undefined} load @param {Api.QueueStatus | undefined} slowest */
+/**
+ * Returns the row of headline numbers. `slowest` is the queue with the longest wait.
+ * @param {Api.GetLoadResponse | undefined} load @param {Api.QueueStatus | undefined} slowest
+ */
 function figures(load, slowest) {
-  const seen = status().data;
-  if (!load || !seen) return undefined;
+  const cluster = status().data;
+  if (!load || !cluster) return undefined;
   const waitMs = Math.max(
     durationMs(slowest?.oldest_ready_age),
     load.oldest_overdue_time ? now() - ms(load.oldest_overdue_time) : 0,
@@ -110,16 +116,16 @@ function figures(load, slowest) {
     figure(
       "Running",
       count(load.running),
-      `${plural(seen.workers.length, "worker")} connected`,
+      `${plural(cluster.workers.length, "worker")} connected`,
       href("runs", { status: "running" }),
     ),
     figure("Succeeding", rate(load.rates?.succeeded_per_s ?? 0), "right now", href("runs", { status: "succeeded" })),
     figure(
       "Dead letters",
-      count(seen.dead_letters),
+      count(cluster.dead_letters),
       load.rates?.failed_per_s ? `attempts fail at ${rate(load.rates.failed_per_s)}` : "no new failures",
       href("failures"),
-      seen.dead_letters > 0 && "bad",
+      cluster.dead_letters > 0 && "bad",
     ),
   );
 }
@@ -136,10 +142,10 @@ function failing() {
                 h("span.clamped", {}, latestMessage(group)),
               ),
           ],
-          ["Runs", (group) => `${count(group.count)}${next_cursor ? "+" : ""}`, "number"],
+          ["Executions", (group) => `${count(group.count)}${next_cursor ? "+" : ""}`, "number"],
           ["Latest", ({ last_time }) => ago(last_time), "number"],
         ])
-      : empty(next_cursor ? "No failures among the latest runs" : "Nothing is failing"),
+      : empty(next_cursor ? "No failures among the latest executions" : "Nothing is failing"),
   );
 }
 
@@ -149,15 +155,15 @@ function running(total) {
   return loaded(read("GET /api/executions", { statuses: ["LEASED", "RUNNING"], limit: ROWS }, RARELY), ({ items }) =>
     items.length
       ? table(items, (run) => run.execution_id, [
-          ["Run", (run) => link(runName(run), `runs/${run.execution_id}`)],
+          ["Execution", (run) => link(executionName(run), `runs/${run.execution_id}`)],
           ["Worker", (run) => run.worker],
           ["Since", (run) => clock(run.start_time ?? run.lease_time ?? now()), "number"],
         ])
-      : empty("No run was under way at the last look"),
+      : empty("Nothing was running at the last refresh"),
   );
 }
 
-/** @param {Api.GetStatusResponse} seen */
+/** @param {Api.GetStatusResponse} cluster */
 function busiest({ workers }) {
   if (!workers.length) return NO_WORKERS;
   return table(workers.toSorted((one, other) => other.leased - one.leased).slice(0, ROWS), ({ session }) => session, [

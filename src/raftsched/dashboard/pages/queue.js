@@ -1,4 +1,4 @@
-// One queue: the reason why its runs wait, its counts, its history, and the workers that serve it.
+// The page of one queue: why its executions are waiting, its counts, its history, and the workers that serve it.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
@@ -24,12 +24,12 @@ export function queuePage(name) {
         "Now",
         link("Jobs of this queue", "jobs", { queue: name }),
         facts({
-          Waiting: link(plural(queue.ready, "run"), "runs", { queue: name, status: "waiting" }),
+          Waiting: link(plural(queue.ready, "execution"), "runs", { queue: name, status: "waiting" }),
           "Longest wait": oldestWait(queue),
-          Running: link(plural(queue.running, "run"), "runs", { queue: name, status: "running" }),
+          Running: link(plural(queue.running, "execution"), "runs", { queue: name, status: "running" }),
           Retrying:
             later &&
-            link(atLeast(later.retrying, "run", later.retrying_is_partial), "runs", {
+            link(atLeast(later.retrying, "execution", later.retrying_is_partial), "runs", {
               queue: name,
               status: "retrying",
             }),
@@ -56,7 +56,10 @@ export function queuePage(name) {
   ]);
 }
 
-/** @param {number} amount @param {string} noun @param {boolean} isPartial */
+/**
+ * Formats a count. `isPartial` means that the node stopped counting early, so the count is a lower bound.
+ * @param {number} amount @param {string} noun @param {boolean} isPartial
+ */
 function atLeast(amount, noun, isPartial) {
   if (!isPartial) return plural(amount, noun);
   return amount ? `At least ${plural(amount, noun)}` : "Not counted";

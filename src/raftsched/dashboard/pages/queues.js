@@ -1,4 +1,4 @@
-// The list of queues.
+// The Queues page: the list of queues.
 
 import { read } from "../api/readings.js";
 import { route } from "../lib/route.js";
@@ -15,7 +15,9 @@ export function queuesPage() {
     { typed: true },
   );
   return [
-    heading("Queues", { detail: "Runs that wait for their time or their backoff do not count as waiting" }),
+    heading("Queues", {
+      detail: "Waiting counts ready executions, not jobs that are not due yet or retries in backoff",
+    }),
     filters(
       search("Search by the start of the name"),
       filter("Show", "show", { choices: { "": "All queues", busy: "Busy or paused" } }),

@@ -1,4 +1,4 @@
-// The connected workers.
+// The Workers page: the connected workers.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";

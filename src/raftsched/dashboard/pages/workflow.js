@@ -1,31 +1,31 @@
-// One workflow as a live graph, for its newest run or for a chosen tick.
+// The page of one workflow: its dependency graph with each step's status, for the newest run or a selected tick.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { graph } from "../charts/graph.js";
 import { ribbon } from "../charts/ribbon.js";
-import { finalAction } from "../dialogs/final.js";
-import { askPause } from "../dialogs/pause.js";
+import { irreversibleAction } from "../dialogs/final.js";
+import { openPauseDialog } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
-import { hrefWith, refine, route } from "../lib/route.js";
+import { hrefWith, route, updateQuery } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { moment } from "../lib/time.js";
-import { nodeFinder } from "../panels/node-finder.js";
-import { runLength } from "../panels/run-table.js";
+import { executionDuration } from "../panels/execution-table.js";
+import { stepFinder } from "../panels/step-finder.js";
 import { action } from "../ui/action.js";
-import { ask } from "../ui/dialog.js";
+import { openDialog } from "../ui/dialog.js";
 import { card, code, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
-import { errorLine, jobLink, runLink, scheduleName, workflowName } from "../ui/names.js";
-import { badge, look, skipReason } from "../ui/status.js";
+import { errorLine, executionLink, jobLink, scheduleName, workflowName } from "../ui/names.js";
+import { appearance, badge, skipReason } from "../ui/status.js";
 import { ago, at } from "../ui/times.js";
 
-const FEW_NODES = 12;
+const FEW_STEPS = 12;
 
 /** @param {Api.WorkflowRun} run */
-export const nodeCounts = ({ counts }) =>
-  counts.map((one) => `${count(one.count)} ${look(one.status).label.toLowerCase()}`).join(", ");
+export const stepCounts = ({ counts }) =>
+  counts.map((one) => `${count(one.count)} ${appearance(one.status).label.toLowerCase()}`).join(", ");
 
 /** @param {string} workflow_id */
 export function workflowPage(workflow_id) {
@@ -42,7 +42,7 @@ export function workflowPage(workflow_id) {
     const whole = view ? view === "whole" : isPhone();
     const zoom = h(
       "button",
-      { onclick: () => refine({ view: whole ? "actual" : "whole" }) },
+      { onclick: () => updateQuery({ view: whole ? "actual" : "whole" }) },
       whole ? "Actual size" : "Fit to screen",
     );
     return [
@@ -66,16 +66,16 @@ export function workflowPage(workflow_id) {
       ),
       card(
         "Graph",
-        [run && at(run.scheduled_for), nodes.length > FEW_NODES && nodeFinder(nodes.map(({ name }) => name)), zoom],
+        [run && at(run.scheduled_for), nodes.length > FEW_STEPS && stepFinder(nodes.map(({ name }) => name)), zoom],
         graph(nodes, { selected: selected?.name, select, whole }),
       ),
-      selected && nodeCard(selected, workflow),
+      selected && stepCard(selected, workflow),
     ];
   });
 }
 
 /** @param {string} node */
-const select = (node) => refine({ node });
+const select = (node) => updateQuery({ node });
 
 /** @param {Api.WorkflowRun} run @param {Api.WorkflowRun | null} shown */
 function cell(run, shown) {
@@ -84,14 +84,14 @@ function cell(run, shown) {
     key: tick,
     status: run.status,
     when: moment(tick),
-    note: nodeCounts(run),
+    note: stepCounts(run),
     href: hrefWith({ tick }),
     current: tick === shown?.scheduled_for,
   };
 }
 
 /** @param {Api.NodeRun} node @param {Api.Workflow} workflow */
-function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }, workflow) {
+function stepCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }, workflow) {
   return card(
     `Step ${name}`,
     badge(status),
@@ -99,9 +99,9 @@ function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, 
       Error: execution?.error && code(errorLine(execution.error)),
       Job: jobLink({ job_id, workflow_id: workflow.id, workflow_name: workflow.name, step: name }),
       Handler: handler,
-      Run: execution && runLink(execution.execution_id),
+      Execution: execution && executionLink(execution.execution_id),
       Worker: execution?.worker,
-      Duration: execution && runLength(execution),
+      Duration: execution && executionDuration(execution),
       Skipped: skip_reason && skipReason(skip_reason),
       Upstreams:
         depends_on.length > 0 &&
@@ -116,13 +116,14 @@ function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, 
 }
 
 /**
- * Tells whether a pause holds the backfill or the queued runs of a completed root, which has no state for it.
+ * Whether a root step is paused. A paused root whose schedule has ended keeps the status COMPLETED, so this reads the
+ * `pause_time` of each root's job.
  * @param {Api.NodeRun[]} nodes
  */
-const hasHeldRoot = (nodes) =>
+const hasPausedRoot = (nodes) =>
   nodes
     .filter(({ handler, depends_on }) => handler && !depends_on.length)
-    .slice(0, FEW_NODES)
+    .slice(0, FEW_STEPS)
     .some(({ job_id }) => read("GET /api/jobs/{job_id}", { job_id }).data?.pause_time);
 
 /** @param {Api.Workflow} workflow @param {Api.NodeRun[]} nodes */
@@ -130,34 +131,36 @@ function actions(workflow, nodes) {
   const { id: workflow_id, status } = workflow;
   const name = workflowName(workflow);
   const recurs = !!(workflow.cron || workflow.interval);
-  // A replay can bring back the steps that a failure has stopped, even if another step is cancelled.
-  const mayGoOn = !recurs && nodes.some((one) => one.status === "UPSTREAM_FAILED");
-  // A schedule that has ended may still have backfills, queued runs and earlier runs under way.
+  // Replaying a failed step can still start its UPSTREAM_FAILED downstreams, even if another step is cancelled.
+  const mayContinue = !recurs && nodes.some((one) => one.status === "UPSTREAM_FAILED");
+  // A workflow whose schedule has ended may still have backfills, queued runs and earlier runs in progress.
   const hasEnded = status === "COMPLETED" && recurs;
-  const isOpen = mayGoOn || hasEnded || (status !== "COMPLETED" && status !== "CANCELLED");
-  const replaced = workflow.name ? " Runs of a workflow that this one has replaced go on." : "";
-  const effect = `Every step and its unfinished runs are cancelled.${replaced}`;
+  const isOpen = mayContinue || hasEnded || (status !== "COMPLETED" && status !== "CANCELLED");
+  const replaced = workflow.name
+    ? " If this workflow has replaced another, the runs of that predecessor continue."
+    : "";
+  const effect = `Every step and its unfinished executions are cancelled.${replaced}`;
   const pause = () =>
-    askPause(name, "No further step fires. Runs under way go on.", (note) =>
+    openPauseDialog(name, "No further step fires. Executions in progress continue.", (note) =>
       change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
     );
   const trigger = () =>
-    ask({
+    openDialog({
       title: `Run ${name} now`,
       verb: "Run now",
       body: () => h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")}.`),
       submit: async () => {
         await change("POST /api/workflows/{workflow_id}:trigger", { workflow_id });
-        refine({ tick: undefined });
+        updateQuery({ tick: undefined });
       },
     });
   return [
-    status === "SCHEDULED" && action("Run now", "TriggerWorkflow", trigger, { look: "primary" }),
-    status === "PAUSED" || (hasEnded && hasHeldRoot(nodes))
+    status === "SCHEDULED" && action("Run now", "TriggerWorkflow", trigger, { variant: "primary" }),
+    status === "PAUSED" || (hasEnded && hasPausedRoot(nodes))
       ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", "PauseWorkflow", pause),
     isOpen &&
-      finalAction("Cancel", "CancelWorkflow", name, effect, () =>
+      irreversibleAction("Cancel", "CancelWorkflow", name, effect, () =>
         change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
       ),
   ];

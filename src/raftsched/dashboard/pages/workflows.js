@@ -1,17 +1,17 @@
-// The list of workflows.
+// The Workflows page: the list of workflows.
 
 import { read } from "../api/readings.js";
 import { plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
-import { exact, filters, search } from "../ui/filters.js";
+import { exactFilter, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { inNamespace, scheduleName, workflowName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
-import { nodeCounts } from "./workflow.js";
+import { stepCounts } from "./workflow.js";
 
 export function workflowsPage() {
   const { q, namespace, cursor } = route().query;
@@ -22,7 +22,7 @@ export function workflowsPage() {
   );
   return [
     heading("Workflows", { detail: "Graphs of jobs that depend on each other" }),
-    filters(search("Search by name"), exact("namespace")),
+    filters(search("Search by name"), exactFilter("namespace")),
     sheet(
       paged(reading, empty("No workflows found", prose("Register one with the SDK or `raftsched apply`.")), (items) =>
         isPhone()
@@ -38,7 +38,7 @@ export function workflowsPage() {
                 ),
                 detail: inNamespace(
                   one.namespace,
-                  one.last_run ? nodeCounts(one.last_run) : plural(one.node_count, "step"),
+                  one.last_run ? stepCounts(one.last_run) : plural(one.node_count, "step"),
                 ),
                 time: one.next_run_at && ago(one.next_run_at),
               }),
@@ -56,7 +56,7 @@ export function workflowsPage() {
               ["Schedule", (one) => twoLines(scheduleName(one), one.cron?.time_zone)],
               [
                 "Last run",
-                ({ last_run }) => (last_run ? twoLines(badge(last_run.status), nodeCounts(last_run)) : NOTHING),
+                ({ last_run }) => (last_run ? twoLines(badge(last_run.status), stepCounts(last_run)) : NOTHING),
                 "wide",
               ],
               ["Next run", ({ next_run_at }) => ago(next_run_at)],

@@ -1,4 +1,4 @@
-// The open alerts, one line for each rule and cause. A line opens to show its alerts.
+// Lists the open alerts, with one line for each rule and cause. A line expands to show its alerts.
 
 import { may } from "../api/rights.js";
 import { h } from "../lib/dom.js";
@@ -10,7 +10,7 @@ import { ago } from "../ui/times.js";
 const SHOWN = 25;
 
 /**
- * Shows the cluster's alarms first, and then the group with the newest alert.
+ * Returns the groups: the cluster's built-in alarms first, and then the alerts of rules, each with the newest first.
  * @param {Api.Alert[]} alerts in the API's order: alarms and other alerts, each oldest first
  */
 export function alertGroups(alerts) {
@@ -30,7 +30,7 @@ export function alertGroups(alerts) {
 }
 
 /**
- * Errors that differ only in words with digits, such as ids, have one cause.
+ * Returns the key by which alerts are grouped. Errors that differ only in words with digits, such as ids, are equal.
  * @param {Api.Alert} alert
  */
 const causeOf = ({ namespace, rule, kind, job_id, skip_reason, error }) =>

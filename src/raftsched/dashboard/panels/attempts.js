@@ -1,4 +1,5 @@
-// A run's leases on one time axis, with their fencing tokens. This settles the question "did it run twice?".
+// Shows an execution's attempts on one time axis, with their fencing tokens, so that users can see whether the handler
+// may have run twice.
 
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
@@ -6,12 +7,12 @@ import { duration, moment, ms, now } from "../lib/time.js";
 import { block, visible } from "../ui/data.js";
 import { card, code, empty } from "../ui/layout.js";
 import { errorLine } from "../ui/names.js";
-import { badge, look } from "../ui/status.js";
+import { appearance, badge } from "../ui/status.js";
 
 /** @param {Api.Execution} run */
 export function attempts(run) {
   const all = run.attempts;
-  if (!all.length) return card("Attempts", undefined, empty("No worker has taken this run"));
+  if (!all.length) return card("Attempts", undefined, empty("No worker has leased this execution"));
   const spans = all.map(({ lease_time, start_time, end_time }) => {
     const endMs = ms(end_time ?? run.end_time ?? now());
     return [ms(start_time ?? lease_time ?? endMs), endMs];
@@ -32,11 +33,11 @@ export function attempts(run) {
       all.map((attempt, position) => {
         const [startMs, endMs] = spans[position];
         const outcome = attempt.outcome ?? run.status;
-        // The execution keeps more of the newest error than its attempt does.
+        // The execution stores a longer text of the newest error than the attempt does.
         const error = (attempt === lastFailure && run.error) || attempt.error;
         return h(
           "li",
-          { class: look(outcome).tone },
+          { class: appearance(outcome).tone },
           h(
             "div.row.spread",
             {},
@@ -66,7 +67,7 @@ export function attempts(run) {
 }
 
 /**
- * Shows output from its end, where the reason for a failure usually stands.
+ * Shows output scrolled to its end, where the reason for a failure usually is.
  * @param {string} output
  */
 function tail(output) {
@@ -75,10 +76,13 @@ function tail(output) {
   return h("pre", { tabindex: 0, mounted }, visible(output));
 }
 
-/** @param {Api.Execution} run */
+/**
+ * Returns a sentence on whether the handler may have run twice.
+ * @param {Api.Execution} run
+ */
 function verdict({ attempts: all, lost_leases, attempt }) {
   if (lost_leases || all.some(({ outcome }) => outcome === "TIMED_OUT")) {
-    return "A lease ended without an answer from its worker, so the handler may have run twice. Only the result under the highest fencing token counts.";
+    return "A lease ended without a report from its worker, so the handler may have run twice. Only the result under the highest fencing token counts.";
   }
   if (all[0].number > 1) return `The latest of ${plural(attempt, "attempt")}. No lease was lost.`;
   return all.length === 1

@@ -1,4 +1,4 @@
-// Records of the audit trail: the change, its caller and its time.
+// Lists records of the audit trail, each with the change, its caller and its time.
 
 import { h } from "../lib/dom.js";
 import { plural, words } from "../lib/format.js";

@@ -1,15 +1,15 @@
-// A job's backfills with their progress.
+// Lists a job's backfills with their progress.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { meter } from "../charts/meter.js";
-import { askBackfill } from "../dialogs/backfill.js";
+import { openBackfillDialog } from "../dialogs/backfill.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { action } from "../ui/action.js";
 import { card } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
-import { badge, look } from "../ui/status.js";
+import { appearance, badge } from "../ui/status.js";
 import { at } from "../ui/times.js";
 
 /** @param {Api.Job} job */
@@ -23,7 +23,7 @@ export function backfills(job) {
   const reading = newest(job);
   return card(
     "Backfills",
-    action("Backfill", "CreateBackfill", () => askBackfill(job)),
+    action("Backfill", "CreateBackfill", () => openBackfillDialog(job)),
     loaded(reading, ({ items }) =>
       items.length
         ? h("ul.lines", {}, items.map(line))
@@ -43,7 +43,7 @@ function line({ id, start, end, status, total, fired, passed_over }) {
     "li",
     { key: id },
     h("div.row.spread", {}, h("span", {}, at(start), " to ", at(end)), h("div.row", {}, badge(status), stop)),
-    meter(`Backfill ${id}`, (fired + passed_over) / total, look(status).tone),
+    meter(`Backfill ${id}`, (fired + passed_over) / total, appearance(status).tone),
     h(
       "p.detail",
       {},

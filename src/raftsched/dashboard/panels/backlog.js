@@ -1,4 +1,4 @@
-// The backlog since the page was opened, with its rate and estimated end while it drains.
+// Charts the backlog since the page was opened. While the backlog drains, it also shows the rate and the estimated end.
 
 import { ceiling, plot } from "../charts/plot.js";
 import { h } from "../lib/dom.js";
@@ -9,9 +9,9 @@ import { card } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 
 const KEPT_MS = 10 * MINUTE_MS;
-const LEAST_SPAN_MS = 20_000;
-// Smaller backlogs come and go between two refreshes.
-const LEAST_DRAIN = 50;
+const MIN_SPAN_MS = 20_000;
+// Smaller backlogs get no estimate, because they appear and disappear between two refreshes.
+const MIN_BACKLOG_TO_ESTIMATE = 50;
 
 /** @type {import("../lib/drain.js").Sample[]} */
 let samples = [];
@@ -23,17 +23,20 @@ export function backlog(load) {
     "due, not yet started",
     loaded(load, ({ overdue, ready }) => {
       const size = overdue + ready;
-      note(load.readMs, size);
-      const estimate = size >= LEAST_DRAIN ? drain(samples) : undefined;
+      recordSample(load.readMs, size);
+      const estimate = size >= MIN_BACKLOG_TO_ESTIMATE ? drain(samples) : undefined;
       return [h("p", {}, summary(size, estimate)), chart(estimate?.leftMs)];
     }),
   );
 }
 
-/** @param {number} ms @param {number} size */
-function note(ms, size) {
+/**
+ * Records a sample of the backlog's size.
+ * @param {number} ms @param {number} size
+ */
+function recordSample(ms, size) {
   const lastMs = samples.at(-1)?.ms ?? 0;
-  // A line across a time when the page did not look would be made up.
+  // After a long gap without samples the chart starts over, because a line across the gap would be invented.
   if (ms - lastMs > MINUTE_MS) samples = [];
   if (ms !== lastMs) samples = [...samples.filter((sample) => sample.ms > ms - KEPT_MS), { ms, size }];
 }
@@ -42,7 +45,7 @@ function note(ms, size) {
 function summary(size, estimate) {
   if (!size) return "Nothing is waiting.";
   if (!estimate)
-    return `${plural(size, "run")} waiting${size >= LEAST_DRAIN && samples.length > 2 ? ", and not draining" : ""}.`;
+    return `${plural(size, "execution")} waiting${size >= MIN_BACKLOG_TO_ESTIMATE && samples.length > 2 ? ", and not draining" : ""}.`;
   const left = duration(Math.ceil(estimate.leftMs / 1000) * 1000);
   return ["Draining at ", h("strong", {}, rate(estimate.perSecond)), ", empty in about ", h("strong", {}, left), "."];
 }
@@ -51,8 +54,8 @@ function summary(size, estimate) {
 function chart(leftMs = 0) {
   const [first, last] = [samples[0], samples[samples.length - 1]];
   const pastMs = last.ms - first.ms;
-  const aheadMs = Math.min(leftMs, Math.max(pastMs, LEAST_SPAN_MS) * 2);
-  const spanMs = Math.max(pastMs + aheadMs, LEAST_SPAN_MS);
+  const aheadMs = Math.min(leftMs, Math.max(pastMs, MIN_SPAN_MS) * 2);
+  const spanMs = Math.max(pastMs + aheadMs, MIN_SPAN_MS);
   const top = ceiling(Math.max(10, ...samples.map(({ size }) => size)));
   /** @param {import("../lib/drain.js").Sample} sample */
   const point = ({ ms, size }) => `${((ms - first.ms) / spanMs) * 100} ${100 - (size / top) * 100}`;
@@ -60,7 +63,7 @@ function chart(leftMs = 0) {
   return plot(
     `The backlog went from ${count(first.size)} to ${count(last.size)}.`,
     top,
-    [0, 0.5, 1].map((share) => clock(first.ms + share * spanMs)),
+    [0, 0.5, 1].map((fraction) => clock(first.ms + fraction * spanMs)),
     [
       h("path.area", { d: `${line}V100H0z` }),
       h("path.line", { d: line }),

@@ -1,4 +1,4 @@
-// Bulk actions with their progress. The cluster carries them out, so they go on when the page is closed.
+// Lists bulk actions with their progress. They run in the cluster, so they continue after the page is closed.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
@@ -14,11 +14,11 @@ import { ago } from "../ui/times.js";
 
 const RECENT_MS = 30_000;
 
-/** Shows the actions that are under way or have just ended. */
+/** Shows the bulk actions that are in progress or have just ended. */
 export function bulkProgress() {
   const { data } = read("GET /api/bulk-actions", { limit: 5 });
   const recent = data?.items.filter(({ end_time }) => !end_time || now() - ms(end_time) < RECENT_MS) ?? [];
-  return recent.length > 0 && card("Bulk actions", link("Earlier ones", "changes"), bulkList(recent));
+  return recent.length > 0 && card("Bulk actions", link("All bulk actions", "changes"), bulkList(recent));
 }
 
 /** @param {Api.BulkAction[]} actions */

@@ -1,4 +1,4 @@
-// The coming clock changes in the time zones of all schedules, and the ticks that they move.
+// Lists the coming daylight saving changes in the time zones of all schedules, and the ticks that they shift.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
@@ -16,7 +16,7 @@ export function clockChanges() {
     "Coming clock changes",
     "all schedules, one year ahead",
     loaded(reading, ({ items, next_cursor }) => {
-      // Each page of the API covers a part of the schedules.
+      // Each page of the API covers only some of the schedules, so one clock change can appear on several pages.
       const changes = [...Map.groupBy(items, ({ time, time_zone }) => `${time} ${time_zone}`)].sort(([one], [other]) =>
         one.localeCompare(other),
       );
@@ -28,7 +28,7 @@ export function clockChanges() {
         ),
         next_cursor
           ? h("p.muted", {}, "The list does not cover all schedules yet.")
-          : !items.length && empty("No schedule meets a clock change"),
+          : !items.length && empty("No schedule is affected by a clock change"),
       ];
     }),
   );

@@ -1,9 +1,9 @@
-// A job's next ticks in its own time zone and the reader's, with clock changes and calendar effects.
+// Lists a job's next ticks in the job's time zone and in the user's, with notes on clock changes and calendars.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
-import { HOUR_MS, knowsZone, readerZone } from "../lib/time.js";
+import { HOUR_MS, knowsZone, userZone } from "../lib/time.js";
 import { card } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { table } from "../ui/table.js";
@@ -11,7 +11,7 @@ import { ago, at } from "../ui/times.js";
 
 const SHOWN_TICKS = 5;
 const SHOWN_MARKS = 4;
-// A daily schedule then reaches both clock changes of a year.
+// With this many ticks, the search covers both daylight saving changes of a year for a daily schedule.
 const SEARCHED_TICKS = 370;
 
 /** @typedef {Api.Calls["POST /api/schedules:preview"]["request"]["job"]} Schedule */
@@ -40,8 +40,8 @@ export function comingTicks(job) {
         job.max_runs > 0 && ` The job ends after ${plural(job.max_runs, "run")} in all.`,
       ),
       table(ticks, String, [
-        !!zone && zone !== readerZone() && knowsZone(zone) && [zone, (tick) => at(tick, zone)],
-        [`Your time (${readerZone()})`, (tick) => at(tick)],
+        !!zone && zone !== userZone() && knowsZone(zone) && [zone, (tick) => at(tick, zone)],
+        [`Your time (${userZone()})`, (tick) => at(tick)],
         [
           "When",
           (tick) => [marks.some((mark) => mark.tick === tick) && h("span.badge.warn", {}, "See below"), " ", ago(tick)],
@@ -54,13 +54,14 @@ export function comingTicks(job) {
 }
 
 /**
- * Lists the coming places where a schedule departs from its expression.
+ * Lists the coming ticks that a clock change or an exception (such as a calendar) shifts or excludes. `typed` says that
+ * the user is editing the schedule, which debounces the request.
  * @param {Schedule} job
  */
 export function scheduleMarks(job, typed = false) {
   const { data } = read("POST /api/schedules:preview", { job, count: SEARCHED_TICKS }, { everyMs: HOUR_MS, typed });
   const kinds = Map.groupBy(data?.marks ?? [], ({ cause }) => !!cause);
-  // Many holidays must not crowd out the clock changes.
+  // Exceptions and clock changes get equal space, so that many holidays cannot push the clock changes off the list.
   const marks = [...kinds.values()].flatMap((some) => some.slice(0, SHOWN_MARKS / kinds.size));
   return (
     marks.length > 0 &&

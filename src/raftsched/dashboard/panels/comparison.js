@@ -1,9 +1,9 @@
-// The next 20 ticks of a job, before and after a change of its schedule.
+// Compares the next 20 ticks of a job before and after an edit of its schedule.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { knowsZone, MINUTE_MS, moment, ms, readerZone } from "../lib/time.js";
+import { knowsZone, MINUTE_MS, moment, ms, userZone } from "../lib/time.js";
 import { loaded } from "../ui/loaded.js";
 import { scheduleMarks } from "./coming-ticks.js";
 
@@ -14,7 +14,7 @@ export function comparison(job, edited) {
     { job_id: job.job_id, new_job: edited, count: 20 },
     { typed: true, everyMs: MINUTE_MS },
   );
-  const zone = job.cron && knowsZone(job.cron.time_zone) ? job.cron.time_zone : readerZone();
+  const zone = job.cron && knowsZone(job.cron.time_zone) ? job.cron.time_zone : userZone();
   return loaded(reading, ({ old_preview, new_preview }) => {
     const [before, after] = [old_preview?.ticks ?? [], new_preview?.ticks ?? []];
     return [
@@ -29,7 +29,7 @@ export function comparison(job, edited) {
 /** @param {"Before" | "After"} title @param {string[]} ticks @param {string[]} others @param {string} zone */
 function side(title, ticks, others, zone) {
   const [tone, sign] = title === "Before" ? ["bad", "−"] : ["good", "+"];
-  // Beyond the other side's last tick, nobody knows whether the two differ.
+  // Both lists are truncated. A tick after the end of the other list cannot be compared, so it is not highlighted.
   const knownMs = others.length < ticks.length ? Number.POSITIVE_INFINITY : ms(others.at(-1) ?? 0);
   return h(
     "div",

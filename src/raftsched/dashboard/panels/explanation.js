@@ -1,16 +1,17 @@
-// The answer to "why does this not run?", with the next step and links to whatever is in the way.
+// Explains why a job, execution or queue is or is not running, like `raftsched why`. It shows the suggested next step,
+// and links to the blocking jobs and executions.
 
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { route } from "../lib/route.js";
-import { readerZone } from "../lib/time.js";
+import { userZone } from "../lib/time.js";
 import { notice, prose } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
-import { jobLink, runLink } from "../ui/names.js";
+import { executionLink, jobLink } from "../ui/names.js";
 
 const FURTHER_FACTS = 2;
 const BAD = ["NO_QUORUM", "DISKS_FULL", "NO_WORKER", "NO_HANDLER", "FAILED", "UPSTREAM_FAILED"];
-const CALM = [
+const NORMAL = [
   "NOT_DUE",
   "IDLE",
   "RUNNING",
@@ -24,27 +25,28 @@ const CALM = [
 
 /** @param {string | null} job_id @param {{day?: string, time?: string}} [when] */
 export const explainJob = (job_id, when) =>
-  explanation(read("GET /api/jobs/{job_id}/explanation", { job_id, ...when, time_zone: readerZone() }));
+  explanation(read("GET /api/jobs/{job_id}/explanation", { job_id, ...when, time_zone: userZone() }));
 
 /** @param {string} execution_id */
-export const explainRun = (execution_id) =>
-  explanation(read("GET /api/executions/{execution_id}/explanation", { execution_id, time_zone: readerZone() }));
+export const explainExecution = (execution_id) =>
+  explanation(read("GET /api/executions/{execution_id}/explanation", { execution_id, time_zone: userZone() }));
 
 /** @param {string} name */
 export const explainQueue = (name) =>
-  explanation(read("GET /api/queues/{name}/explanation", { name, time_zone: readerZone() }));
+  explanation(read("GET /api/queues/{name}/explanation", { name, time_zone: userZone() }));
 
 /** @param {import("../api/readings.js").Reading<Api.ExplainResponse>} reading */
 function explanation(reading) {
   return loaded(reading, ({ explanation: main, also }) => {
-    // The ribbon shows the good news among the further facts.
-    const trouble = also.filter((fact) => ["bad", "warn"].includes(toneOf(fact))).slice(0, FURTHER_FACTS);
+    // Of the secondary explanations, only problems are shown here. The ribbon of occurrences already shows what went
+    // well.
+    const problems = also.filter((fact) => ["bad", "warn"].includes(toneOf(fact))).slice(0, FURTHER_FACTS);
     return (
       main &&
       h(
         "div.stack.tight.explanation",
         {},
-        [main, ...trouble].map((fact) => notice(toneOf(fact), prose(fact.summary), advice(fact))),
+        [main, ...problems].map((fact) => notice(toneOf(fact), prose(fact.summary), advice(fact))),
       )
     );
   });
@@ -53,7 +55,7 @@ function explanation(reading) {
 /** @param {Api.Explanation} fact */
 function toneOf({ reason }) {
   if (reason === "SUCCEEDED") return "good";
-  if (CALM.includes(reason ?? "")) return "busy";
+  if (NORMAL.includes(reason ?? "")) return "busy";
   return BAD.includes(reason ?? "") ? "bad" : "warn";
 }
 
@@ -62,6 +64,6 @@ function advice({ reason, remedy, execution_id, blocking_job_ids, blocking_execu
   const runs = [...new Set([execution_id, ...blocking_execution_ids])].filter(
     (id) => id && route().path !== `runs/${id}`,
   );
-  const links = [...runs.map(runLink), ...blocking_job_ids.map((job_id) => jobLink({ job_id }))];
+  const links = [...runs.map(executionLink), ...blocking_job_ids.map((job_id) => jobLink({ job_id }))];
   return [reason !== "NOT_DUE" && prose(remedy), links.map((one, at) => [at ? ", " : " ", one])];
 }

@@ -1,4 +1,4 @@
-// The node's verdict at the top of the overview: healthy, or each problem with its next step.
+// The health summary at the top of the overview: either "healthy", or each problem with a suggested next step.
 
 import { members, status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
@@ -7,7 +7,10 @@ import { sentence } from "../lib/format.js";
 import { moment, relative } from "../lib/time.js";
 import { link, notice, prose } from "../ui/layout.js";
 
-/** @type {Record<string, string>} the page for a problem that names no run, job or queue */
+/**
+ * The page to link to for each kind of problem, if the problem names no execution, job or queue.
+ * @type {Record<string, string>}
+ */
 const PAGES = {
   NODE: "nodes",
   ALARM: "alerts",
@@ -21,10 +24,10 @@ const PAGES = {
 
 export function health() {
   const { data, problem } = read("GET /api/health", {});
-  // The frame of the page reports an outage.
+  // If the node is unreachable, shell/frame.js already reports that.
   if (status().problem) return undefined;
   if (problem) {
-    const reason = problem.status === 404 ? "Only nodes of release 0.3.0 or later judge it." : problem.message;
+    const reason = problem.status === 404 ? "Only nodes of release 0.3.0 or later report it." : problem.message;
     return unknown(sentence(reason));
   }
   if (!data) return undefined;
@@ -32,10 +35,11 @@ export function health() {
     return h("section.stack.tight", { "aria-label": "Problems" }, data.problems.map(problemNotice));
   }
   if (data.verdict !== "HEALTHY") return unknown(data.summary);
-  // A member of an earlier release tells its health to this page, but not to the judging node.
-  const unwell = members().find(({ own }) => own && own.health !== "SERVING");
-  return unwell
-    ? unknown(`The work is in order, but see node ${unwell.id}.`)
+  // A member that runs an older release reports its health to the browser, but not to the node that computed the
+  // verdict.
+  const unhealthy = members().find(({ ownStatus }) => ownStatus && ownStatus.health !== "SERVING");
+  return unhealthy
+    ? unknown(`Jobs are running normally, but check node ${unhealthy.id}.`)
     : notice("good", "The cluster is healthy", data.summary);
 }
 
@@ -51,7 +55,7 @@ function problemNotice({ kind, severe, summary, next_step, since_time, may_be_ol
     (about.node ? "nodes" : PAGES[kind ?? ""]);
   const since =
     since_time && `Since ${moment(since_time)} (${relative(since_time)})${may_be_older ? " or earlier" : ""}. `;
-  // Other problems have a page that does the work of their command.
+  // Only alarms and alerts show their command line. The other problems link to a page that can do the same.
   const step =
     about.command && (kind === "ALARM" || kind === "ALERT")
       ? next_step.replace(/\.$/, () => `: \`${about.command}\``)

@@ -1,4 +1,4 @@
-// The runs that come due in each minute of the next hour.
+// Charts the number of runs that come due in each minute of the next hour.
 
 import { ceiling, plot } from "../charts/plot.js";
 import { h } from "../lib/dom.js";

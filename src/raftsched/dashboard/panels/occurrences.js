@@ -1,19 +1,20 @@
-// A job's scheduled times and their outcomes, as a ribbon and as a history. The reader may ask about one day.
+// Shows a job's occurrences and their outcomes, as a ribbon (a strip of coloured cells) and as a table. The user can
+// pick a day, to see that day's occurrences and an explanation.
 
 import { read } from "../api/readings.js";
 import { ribbon } from "../charts/ribbon.js";
 import { h } from "../lib/dom.js";
 import { plural, words } from "../lib/format.js";
-import { href, hrefWith, refine, route } from "../lib/route.js";
+import { href, hrefWith, route, updateQuery } from "../lib/route.js";
 import { DAY_MS, day, fromWallTime, iso, moment, ms, now, wallTime } from "../lib/time.js";
 import { control } from "../ui/fields.js";
 import { card } from "../ui/layout.js";
 import { loaded, paged } from "../ui/loaded.js";
-import { badge, runStatus, skipReason } from "../ui/status.js";
+import { badge, executionStatus, skipReason } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 import { at } from "../ui/times.js";
+import { executionDuration, executionNote } from "./execution-table.js";
 import { explainJob } from "./explanation.js";
-import { runLength, runNote } from "./run-table.js";
 
 const CELLS = 40;
 const ROWS = 6;
@@ -21,15 +22,15 @@ const ROWS = 6;
 /** @param {Api.Job} job */
 export function occurrenceRibbon(job) {
   const { day: asked, time } = route().query;
-  const picker = control(asked ?? "", (day) => refine({ day, time: undefined }), { id: "day", type: "date" });
+  const picker = control(asked ?? "", (day) => updateQuery({ day, time: undefined }), { id: "day", type: "date" });
   return card(
     "Occurrences",
     [h("label", { for: "day" }, "Explain a day"), lastWeek(asked), picker],
-    (time || askedDay()) && explainJob(job.job_id, time ? { time } : { day: asked }),
+    (time || selectedDay()) && explainJob(job.job_id, time ? { time } : { day: asked }),
     loaded(occurrences(job), ({ items }) =>
       items.length
         ? ribbon(items.map(cell))
-        : h("p.muted", {}, `No occurrences ${askedDay() ? "on this day" : "yet"}.`),
+        : h("p.muted", {}, `No occurrences ${selectedDay() ? "on this day" : "yet"}.`),
     ),
   );
 }
@@ -55,7 +56,7 @@ export const hasQueuedRun = ({ job_id }) =>
   !!read("GET /api/jobs/{job_id}/occurrences", { job_id, limit: CELLS }).data?.items.some(({ queued }) => queued);
 
 /**
- * Links to each of the last seven days. The link to the chosen day undoes the choice.
+ * Returns a link for each of the last seven days. The link of the selected day clears the selection.
  * @param {string | undefined} asked
  */
 function lastWeek(asked) {
@@ -71,15 +72,15 @@ function lastWeek(asked) {
   );
 }
 
-/** A half-typed year is no question yet. */
-function askedDay() {
+/** Returns the selected day, or undefined if there is none or its year is only half typed. */
+function selectedDay() {
   const { day = "" } = route().query;
   return /^2\d{3}-\d\d-\d\d$/.test(day) && ms(day) ? day : undefined;
 }
 
 /** @param {Api.Job} job */
 function occurrences({ job_id }) {
-  const day = askedDay();
+  const day = selectedDay();
   const range = day ? { start: fromWallTime(`${day}T00:00`), end: fromWallTime(`${day}T24:00`) } : {};
   return read("GET /api/jobs/{job_id}/occurrences", { job_id, limit: CELLS, cursor: route().query.cursor, ...range });
 }
@@ -89,8 +90,9 @@ function cell({ scheduled_for, last_scheduled_for, count: times, execution, skip
   const time = scheduled_for ?? "";
   const common = { key: `${time} ${execution?.execution_id}`, when: moment(time), times };
   if (execution) {
-    const note = runNote(execution) || (execution.worker && `${runLength(execution)} on ${execution.worker}`);
-    return { ...common, status: runStatus(execution), note, href: href(`runs/${execution.execution_id}`) };
+    const note =
+      executionNote(execution) || (execution.worker && `${executionDuration(execution)} on ${execution.worker}`);
+    return { ...common, status: executionStatus(execution), note, href: href(`runs/${execution.execution_id}`) };
   }
   const range = times > 1 ? ` (${plural(times, "time")}, until ${moment(last_scheduled_for ?? time)})` : "";
   const note = skipped ? skipReason(skipped) + range : "Waits for the previous run to finish";

@@ -1,10 +1,10 @@
-// The last progress that a run's handler has reported.
+// Shows the latest progress that an execution's handler has reported.
 
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { block, dataOf, visible } from "../ui/data.js";
 import { card } from "../ui/layout.js";
-import { look } from "../ui/status.js";
+import { appearance } from "../ui/status.js";
 import { at } from "../ui/times.js";
 
 /** @param {Api.Execution} run */
@@ -21,7 +21,7 @@ export function progress({ progress: reported, status }) {
       "div.stack.tight",
       {},
       count ? h("strong", {}, count.join(" of ")) : text && block(visible(text)),
-      isCount && total > 0 && meter("Progress", value / total, look(status).tone),
+      isCount && total > 0 && meter("Progress", value / total, appearance(status).tone),
       message && h("p", {}, visible(message)),
       h("p.detail", {}, `Reported by attempt ${attempt}, `, at(report_time)),
     ),

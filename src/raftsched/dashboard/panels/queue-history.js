@@ -1,4 +1,4 @@
-// A queue's last 24 hours: successes, failures, waits and durations.
+// Charts a queue's last 24 hours: successes, failures, waiting times and durations.
 
 import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
@@ -10,13 +10,13 @@ import { card, empty } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 
 /**
- * The steps that a chart shows, and the words for their period.
+ * The time buckets (`steps`) that a chart shows. `period` describes their range, as in "in the last 24 hours".
  * @typedef {{steps: Api.QueueHistoryStep[], stepMs: number, startMs: number, period: string}} Day
  */
 /** @typedef {{value: number, peak?: number, text: string}} Bar `peak` is drawn pale, behind the value */
 
 const FIRST_LEVEL = 3;
-const LEAST_HEIGHT = 2;
+const MIN_HEIGHT = 2;
 
 /** @param {string} name */
 export function queueHistory(name) {
@@ -27,7 +27,7 @@ export function queueHistory(name) {
     const stepMs = durationMs(step_length);
     const shown = steps.slice(-DAY_MS / stepMs);
     if (!shown.some((step) => step.succeeded || step.failed || step.mean_wait || step.mean_duration))
-      return none("No run has been recorded");
+      return none("No execution has been recorded");
     const startMs = ms(shown.at(-1)?.start_time ?? 0) + stepMs - DAY_MS;
     const firstMs = ms(shown[0].start_time ?? 0);
     const period = firstMs > startMs ? `since ${moment(firstMs)}` : "in the last 24 hours";
@@ -35,7 +35,7 @@ export function queueHistory(name) {
     return h(
       "div.pairs",
       {},
-      counts(day, "Successes", "succeeded", "run", "good"),
+      counts(day, "Successes", "succeeded", "execution", "good"),
       counts(day, "Failures", "failed", "attempt", "bad"),
       lengths(day, "Waiting time", "wait"),
       lengths(day, "Duration", "duration"),
@@ -60,13 +60,16 @@ function counts(day, title, outcome, noun, tone) {
   return card(title, `per ${duration(day.stepMs)}`, chart(day, summary, top, bars, { tone }));
 }
 
-/** @param {Day} day @param {string} title @param {"wait" | "duration"} kind */
+/**
+ * Charts the mean and the longest waiting time or duration.
+ * @param {Day} day @param {string} title @param {"wait" | "duration"} kind
+ */
 function lengths(day, title, kind) {
   const bars = day.steps.map((step) => {
     const [mean, longest] =
       kind === "wait" ? [step.mean_wait, step.longest_wait] : [step.mean_duration, step.longest_duration];
     const [value, peak] = [durationMs(mean), durationMs(longest)];
-    // A measured length of zero still gets a bar.
+    // A measured duration of zero still gets a bar, to distinguish it from a bucket without measurements.
     return mean
       ? { value: value || Number.MIN_VALUE, peak, text: `mean ${duration(value)}, longest ${duration(peak)}` }
       : { value: 0, peak: 0, text: "nothing measured" };
@@ -82,20 +85,20 @@ function lengths(day, title, kind) {
   return card(title, "mean, and longest (pale)", chart(day, summary, top, bars, { format }));
 }
 
-/** @param {Day} day @param {string} summary @param {number} top @param {Bar[]} bars @param {Parameters<typeof plot>[4]} look */
-function chart({ stepMs, startMs }, summary, top, bars, look) {
+/** @param {Day} day @param {string} summary @param {number} top @param {Bar[]} bars @param {Parameters<typeof plot>[4]} style */
+function chart({ stepMs, startMs }, summary, top, bars, style) {
   const slots = DAY_MS / stepMs;
   const width = 100 / slots;
   const marks = bars.map(({ value, peak, text }, at) => {
     const slot = slots - bars.length + at;
     /** @param {number | undefined} amount @param {string} [shade] */
     const bar = (amount, shade) => {
-      const height = Math.max(LEAST_HEIGHT, ((amount ?? 0) / top) * 100);
+      const height = Math.max(MIN_HEIGHT, ((amount ?? 0) / top) * 100);
       return !!amount && h("rect.bar", { class: shade, x: slot * width, y: 100 - height, width: width * 0.85, height });
     };
     const hint = h("title", {}, `${moment(startMs + slot * stepMs)}: ${text}`);
     return [bar(peak, "pale"), bar(value), h("rect.slot", { x: slot * width, width, height: 100 }, hint)];
   });
-  const labels = [0, 0.25, 0.5, 0.75].map((share) => clock(startMs + share * DAY_MS));
-  return [h("p", {}, summary), plot(summary, top, [...labels, "now"], marks, look)];
+  const labels = [0, 0.25, 0.5, 0.75].map((fraction) => clock(startMs + fraction * DAY_MS));
+  return [h("p", {}, summary), plot(summary, top, [...labels, "now"], marks, style)];
 }

@@ -1,8 +1,8 @@
-// Queues with their backlog, and the button that pauses or resumes a queue.
+// The table of queues with their backlogs, and the button that pauses or resumes a queue.
 
 import { change } from "../api/change.js";
 import { may } from "../api/rights.js";
-import { askPause } from "../dialogs/pause.js";
+import { openPauseDialog } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
 import { count, rate } from "../lib/format.js";
 import { duration, durationMs, MINUTE_MS } from "../lib/time.js";
@@ -26,16 +26,17 @@ export function oldestWait({ oldest_ready_age }) {
 export function queueSwitch({ name, pause }) {
   if (pause)
     return action("Resume", "ResumeQueue", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
-  const effect = "Workers take nothing more from this queue. Its jobs still fire, and runs under way go on.";
+  const effect =
+    "Workers lease nothing more from this queue. Its jobs still fire, and executions in progress continue.";
   return action(
     "Pause",
     "PauseQueue",
-    () => askPause(name, effect, (note) => change("POST /api/queues/{name}:pause", { name, note })),
+    () => openPauseDialog(name, effect, (note) => change("POST /api/queues/{name}:pause", { name, note })),
     { about: name },
   );
 }
 
-/** @param {Api.QueueStatus[]} queues */
+/** @param {Api.QueueStatus[]} queues @param {boolean} whole also show the workers, the rates and the actions */
 export function queueTable(queues, whole = true) {
   return table(queues, ({ name }) => name, [
     ["Queue", (queue) => h("div.caption", {}, queueLink(queue.name), queueBadge(queue))],

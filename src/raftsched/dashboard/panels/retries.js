@@ -1,18 +1,18 @@
-// Finds the runs that wait for their next attempt, and brings that attempt forward.
+// Finds the executions that are waiting for their next attempt, and retries them immediately.
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
-import { go } from "../lib/route.js";
-import { tell } from "../ui/toast.js";
+import { navigate } from "../lib/route.js";
+import { showToast } from "../ui/toast.js";
 
-// The node searches a long history for some 30 ms.
+// The search is repeated at most this often, because scanning a long history takes a node about 30 ms.
 const SEARCH_EVERY_MS = 3000;
 
 /** @param {Api.Execution} run */
 export const isWaiting = ({ status }) => status === "FAILED" || status === "SNOOZED";
 
 /** @param {Api.Job} job */
-export const unfinishedRuns = ({ job_id }) =>
+export const unfinishedExecutions = ({ job_id }) =>
   read(
     "GET /api/jobs/{job_id}/executions",
     { job_id, statuses: ["PENDING", "LEASED", "RUNNING", "FAILED", "SNOOZED"] },
@@ -20,14 +20,14 @@ export const unfinishedRuns = ({ job_id }) =>
   );
 
 /** @param {Api.Execution} run */
-export async function retryRun({ execution_id }) {
+export async function retryExecution({ execution_id }) {
   await change("POST /api/executions/{execution_id}:retry", { execution_id });
-  tell(`Retrying run ${execution_id}.`);
+  showToast(`Retrying execution ${execution_id}.`);
 }
 
 /** @param {Api.Job} job */
 export async function retryJob({ job_id }) {
   const { execution_ids: runs } = await change("POST /api/jobs/{job_id}:retry", { job_id });
-  tell(runs.length > 1 ? `Retrying ${runs.length} runs.` : `Retrying run ${runs[0]}.`);
-  if (runs.length === 1) go(`runs/${runs[0]}`);
+  showToast(runs.length > 1 ? `Retrying ${runs.length} executions.` : `Retrying execution ${runs[0]}.`);
+  if (runs.length === 1) navigate(`runs/${runs[0]}`);
 }

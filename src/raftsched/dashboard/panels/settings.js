@@ -1,4 +1,4 @@
-// A job's settings in words. Settings that are not in use are left out.
+// Lists a job's settings in readable form, and omits those that are not set.
 
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
@@ -7,8 +7,8 @@ import { card, code, facts, link } from "../ui/layout.js";
 import { jobLink, queueLink } from "../ui/names.js";
 import { at } from "../ui/times.js";
 
-// The panel has words of its own for these settings.
-const WORDED =
+// These settings have hand-written rows, so `genericSettings` skips them.
+const HAND_WRITTEN =
   /^(queue|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit))$/;
 
 /** @param {string | null | undefined} length */
@@ -31,7 +31,7 @@ export function settings(job) {
       Queue: queueLink(job.queue),
       Namespace: job.namespace,
       ...timing(job),
-      ...plain(job),
+      ...genericSettings(job),
       Attempts:
         retry && joined(`Up to ${retry.max_attempts}`, retry.max_elapsed && `within ${span(retry.max_elapsed)}`),
       Backoff:
@@ -44,7 +44,10 @@ export function settings(job) {
       "Never retried": retry?.non_retryable_errors.join(", "),
       "Concurrency key": job.concurrency_key && `${job.concurrency_key}, ${job.concurrency_limit} at once`,
       "Pauses after": job.pause_after_failures && `${plural(job.pause_after_failures, "dead letter")} in a row`,
-      Keeps: joined(span(retention?.max_age), retention?.max_executions && plural(retention.max_executions, "run")),
+      Keeps: joined(
+        span(retention?.max_age),
+        retention?.max_executions && plural(retention.max_executions, "execution"),
+      ),
       Labels: each(Object.entries(job.labels).map((pair) => link(pair.join("="), "jobs", { label: pair.join("=") }))),
       Created: at(job.create_time),
     }),
@@ -52,12 +55,13 @@ export function settings(job) {
 }
 
 /**
- * The other settings that the node lists in the page, each under its name. A duration's name ends in ":ms".
+ * Returns a row for each setting without a hand-written one. The node lists the settings' names in index.html, and
+ * appends ":ms" to the names of durations.
  * @param {Record<string, any>} job
  */
-function plain(job) {
+function genericSettings(job) {
   const names = document.querySelector("meta[name=job-settings]")?.getAttribute("content")?.split(" ") ?? [];
-  const shown = names.filter((name) => !WORDED.test(name)).map((name) => name.split(":"));
+  const shown = names.filter((name) => !HAND_WRITTEN.test(name)).map((name) => name.split(":"));
   return Object.fromEntries(
     shown.map(([name = "", unit]) => [words(name), unit ? span(job[name]) : job[name] && String(job[name])]),
   );
@@ -83,7 +87,7 @@ function timing(job) {
     Calendars: each(cron?.calendars.map(({ calendar }) => link(calendar, "calendars", { namespace }))),
     Starts: start && at(start),
     Ends: end && at(end),
-    "Most runs": job.max_runs,
+    "Maximum runs": job.max_runs,
     Jitter: joined(span(job.jitter), job.jitter_mode === "AROUND" && "either way"),
     Overlap: job.overlap && joined(words(job.overlap), job.overlap_limit && `up to ${job.overlap_limit}`),
     "Catch-up":

@@ -1,6 +1,6 @@
-// Puts the current page between the navigation and the truth line, and reports the loss of a node.
+// The layout around every page: the navigation, the status line, and a notice if the node is down or has changed.
 
-import { followMembers, status } from "../api/cluster.js";
+import { checkFailover, status } from "../api/cluster.js";
 import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
@@ -9,21 +9,21 @@ import { route } from "../lib/route.js";
 import { clock } from "../lib/time.js";
 import { dialog } from "../ui/dialog.js";
 import { notice } from "../ui/layout.js";
-import { look } from "../ui/status.js";
+import { appearance } from "../ui/status.js";
 import { toast } from "../ui/toast.js";
 import { currentPage } from "./routes.js";
 import { sidebar } from "./sidebar.js";
-import { truthLine } from "./truth-line.js";
+import { statusLine } from "./status-line.js";
 
 export function frame() {
-  followMembers();
+  checkFailover();
   return h(
     "div.shell",
     {},
     h("button.bypass.unseen", { onclick: () => document.querySelector("main")?.focus() }, "Skip to content"),
     sidebar(),
     h("main.stack", { key: route().path, tabindex: -1 }, connection(), currentPage()),
-    truthLine(),
+    statusLine(),
     dialog(),
     toast(),
   );
@@ -39,18 +39,18 @@ function connection() {
     );
   }
   if (data && data.health !== "SERVING") {
-    const title = `Node ${data.node} is not serving: ${look(data.health).label.toLowerCase()}.`;
+    const title = `Node ${data.node} is not serving: ${appearance(data.health).label.toLowerCase()}.`;
     return alert(notice("bad", title, "Its data may be out of date, and changes may fail."));
   }
-  if (!session.leftUrl) return undefined;
+  if (!session.previousUrl) return undefined;
   const onclick = () => {
-    session.leftUrl = "";
+    session.previousUrl = "";
     redraw();
   };
   return alert(
     notice(
       "busy",
-      `The node at ${new URL(session.leftUrl).host} stopped serving.`,
+      `The node at ${new URL(session.previousUrl).host} stopped serving.`,
       `This page continues with ${new URL(session.url).host}.`,
       h("button", { onclick }, "Dismiss"),
     ),

@@ -1,10 +1,12 @@
-// The table of pages, in the groups and the order of the navigation.
+// The routing table. It also defines the groups and the order of the navigation menu.
 
 import { may } from "../api/rights.js";
 import { decoded, route } from "../lib/route.js";
 import { alertsPage } from "../pages/alerts.js";
+import { auditPage } from "../pages/audit.js";
 import { calendarsPage } from "../pages/calendars.js";
-import { changesPage } from "../pages/changes.js";
+import { executionPage } from "../pages/execution.js";
+import { executionsPage } from "../pages/executions.js";
 import { failuresPage } from "../pages/failures.js";
 import { jobPage } from "../pages/job.js";
 import { jobsPage } from "../pages/jobs.js";
@@ -13,8 +15,6 @@ import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { queuePage } from "../pages/queue.js";
 import { queuesPage } from "../pages/queues.js";
-import { runPage } from "../pages/run.js";
-import { runsPage } from "../pages/runs.js";
 import { workersPage } from "../pages/workers.js";
 import { workflowPage } from "../pages/workflow.js";
 import { workflowsPage } from "../pages/workflows.js";
@@ -22,7 +22,8 @@ import { empty, heading, link, sheet } from "../ui/layout.js";
 
 /** @import {Child} from "../lib/dom.js" */
 /**
- * `page` shows the path itself, and `item` a path with an id after it. `needs` is a call that not every viewer may make.
+ * One entry of the navigation. `page` renders the path itself, and `item` renders the path followed by an id. The entry
+ * is hidden from users who may not make the API call `needs`.
  * @typedef {{path: string, title: string, shape: import("../ui/icon.js").IconName, page: () => Child,
  *   item?: (id: string) => Child, needs?: Api.CallName}} Section
  */
@@ -36,7 +37,7 @@ export const SECTIONS = [
   ],
   [
     { path: "jobs", title: "Jobs", shape: "clock", page: jobsPage, item: jobPage },
-    { path: "runs", title: "Runs", shape: "play", page: runsPage, item: runPage },
+    { path: "runs", title: "Executions", shape: "play", page: executionsPage, item: executionPage },
     { path: "workflows", title: "Workflows", shape: "graph", page: workflowsPage, item: workflowPage },
     { path: "calendars", title: "Calendars", shape: "calendar", page: calendarsPage },
   ],
@@ -45,7 +46,7 @@ export const SECTIONS = [
     { path: "workers", title: "Workers", shape: "chip", page: workersPage, needs: "ListWorkers" },
     { path: "limits", title: "Limits", shape: "gauge", page: limitsPage, needs: "ListLimits" },
     { path: "nodes", title: "Nodes", shape: "server", page: nodesPage },
-    { path: "changes", title: "Changes", shape: "pen", page: changesPage },
+    { path: "changes", title: "Audit", shape: "pen", page: auditPage },
   ],
 ];
 
@@ -63,6 +64,6 @@ export function currentPage() {
   }
   const page = id ? section?.item?.(decoded(id)) : section?.page();
   return (
-    page ?? [heading("Page not found"), sheet(empty("This address leads nowhere", link("Go to the overview", "")))]
+    page ?? [heading("Page not found"), sheet(empty("There is no page at this URL", link("Go to the overview", "")))]
   );
 }

@@ -1,7 +1,7 @@
-// The navigation and the reader's preferences. On a phone they fold into a menu.
+// The sidebar, with the navigation and the user's preferences. On a phone it collapses into a menu.
 
 import { openAlerts, status } from "../api/cluster.js";
-import { ownNamespace, reader } from "../api/rights.js";
+import { currentUser, ownNamespace } from "../api/rights.js";
 import { session, useToken } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { roughly, words } from "../lib/format.js";
@@ -43,11 +43,11 @@ export function sidebar() {
 }
 
 function signedIn() {
-  const { caller, grant } = reader() ?? {};
+  const { caller, grant } = currentUser() ?? {};
   if (!caller || !grant) return undefined;
   const role = [words(grant.role ?? ""), ownNamespace() && ` in ${ownNamespace()}`];
   return h(
-    "p.reader",
+    "p.user",
     {},
     h("span.unseen", {}, "Signed in as "),
     h("strong", {}, caller.name),

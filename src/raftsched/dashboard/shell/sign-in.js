@@ -1,4 +1,4 @@
-// Asks for a token, if the node wants one or the reader has no role that may look.
+// The sign-in page. It appears if the node requires a token, or if the user's role may not view the dashboard.
 
 import { asProblem, call } from "../api/client.js";
 import { reload } from "../api/readings.js";
@@ -12,8 +12,8 @@ import { BRAND } from "./sidebar.js";
 const form = { token: "" };
 let refusal = "";
 
-/** @param {string} [lack] the reason why the present token or person sees nothing */
-export function signIn(lack) {
+/** @param {string} [deniedReason] why the current token or user may not view the dashboard */
+export function signIn(deniedReason) {
   /** @param {HTMLElement} element */
   const mounted = (element) => element.focus();
   return h(
@@ -30,9 +30,9 @@ export function signIn(lack) {
         pattern: "[ -~]+",
         autocomplete: "current-password",
         mounted,
-        hint: "An admin makes tokens with raftsched token create. This tab keeps the token until you close it.",
+        hint: "An admin creates tokens with raftsched token create. This tab keeps the token until you close it.",
       }),
-      (refusal || lack) && h("div", { role: "alert" }, notice("bad", refusal || lack)),
+      (refusal || deniedReason) && h("div", { role: "alert" }, notice("bad", refusal || deniedReason)),
       h("button.primary", {}, "Sign in"),
     ),
   );

@@ -16,7 +16,7 @@ export function dataOf(owner, name) {
 }
 
 /**
- * Returns the fields of a request that carry an edited payload. Throws a Problem for broken JSON.
+ * Returns the request fields for an edited payload. Throws a Problem if the text is invalid JSON.
  * @param {string} text @param {Data | undefined} original
  */
 export function payloadFields(text, original) {
@@ -30,7 +30,7 @@ export function payloadFields(text, original) {
 }
 
 /**
- * Shows control characters, and those that reorder text, as escapes. Tabs and line ends stay.
+ * Replaces control characters and bidirectional overrides with escape sequences. Tabs and newlines are kept.
  * @param {string} text
  */
 export const visible = (text) =>

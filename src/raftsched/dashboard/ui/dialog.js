@@ -1,33 +1,33 @@
-// A modal form. It stays open, with its input, if the API refuses the change.
+// A modal dialog with a form. If the API rejects the change, the dialog stays open and keeps its input.
 
 import { asProblem } from "../api/client.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { notice, prose } from "./layout.js";
-import { tell } from "./toast.js";
+import { showToast } from "./toast.js";
 
 /**
- * @typedef {object} Question
+ * @typedef {object} DialogOptions
  * @property {string} title
  * @property {() => import("../lib/dom.js").Child} body
- * @property {string} verb the label of the button that confirms
+ * @property {string} verb the label of the submit button
  * @property {() => Promise<unknown>} submit
- * @property {() => boolean} [ready]
+ * @property {() => boolean} [ready] whether the submit button is enabled
  * @property {boolean} [final] the change cannot be undone
- * @property {boolean} [broad]
+ * @property {boolean} [broad] use a wide dialog
  */
 
-/** @type {Question & {key: number, closed: AbortController, busy?: boolean, refusal?: string} | undefined} */
+/** @type {DialogOptions & {key: number, closed: AbortController, busy?: boolean, refusal?: string} | undefined} */
 let current;
-let asked = 0;
+let openedCount = 0;
 
 /**
- * Opens a dialog, and returns a signal of its closing.
- * @param {Question} question
+ * Opens a dialog, and returns a signal that aborts when the dialog closes.
+ * @param {DialogOptions} options
  */
-export function ask(question) {
-  current = { ...question, key: ++asked, closed: new AbortController() };
+export function openDialog(options) {
+  current = { ...options, key: ++openedCount, closed: new AbortController() };
   redraw();
   return current.closed.signal;
 }
@@ -85,7 +85,7 @@ async function submit(shown) {
     if (current === shown) closeDialog();
   } catch (error) {
     shown.refusal = sentence(asProblem(error).message);
-    if (current !== shown) tell(shown.refusal, "bad");
+    if (current !== shown) showToast(shown.refusal, "bad");
   } finally {
     shown.busy = false;
     redraw();

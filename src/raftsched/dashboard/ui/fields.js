@@ -7,7 +7,7 @@ import { redraw } from "../lib/redraw.js";
 /** @typedef {Props & {choices?: Record<string, string>, hint?: string}} Options */
 
 /**
- * Returns a menu if there are `choices`, a text area if there are `rows`, and an input otherwise.
+ * Returns a <select> if there are `choices`, a <textarea> if there are `rows`, and an <input> otherwise.
  * @param {string} value @param {(value: string) => void} set @param {Options} options
  */
 export function control(value, set, { choices, ...props }) {

@@ -1,10 +1,10 @@
-// Controls that narrow a list. Their values live in the address.
+// The controls that filter a list. Their values are stored in the URL's query parameters.
 
 import { status } from "../api/cluster.js";
 import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
-import { refine, route } from "../lib/route.js";
+import { route, updateQuery } from "../lib/route.js";
 import { HOUR_MS, iso, MINUTE_MS, now } from "../lib/time.js";
 import { control } from "./fields.js";
 import { icon } from "./icon.js";
@@ -15,35 +15,36 @@ export const filters = (...controls) => h("div.row.filters", { role: "search" },
 /** @param {string} label @param {string} name @param {import("./fields.js").Options} options */
 export function filter(label, name, options = {}) {
   const props = { "aria-label": label, placeholder: !options.choices && label, ...options };
-  return control(route().query[name] ?? "", (value) => refine({ [name]: value }), props);
+  return control(route().query[name] ?? "", (value) => updateQuery({ [name]: value }), props);
 }
 
 /** @param {string} label */
 export const search = (label) => filter(label, "q", { type: "search", "aria-keyshortcuts": "/" });
 
-// Below this level a bulk action cannot search steps, and a list must show the items that its buttons take.
+// Below this cluster level, bulk actions cannot match workflow steps by name. Lists then do not match steps either, so
+// that a list shows exactly the items that its bulk actions affect.
 const STEPS_LEVEL = 3;
 
-/** Returns the conditions of a search by name, which finds workflows' steps too. */
+/** Returns the filter fields for a search by name, which also matches workflow steps. */
 export function byName() {
   const text = route().query.q?.trim();
   return text ? { name_contains: text, search_steps: (status().data?.level ?? STEPS_LEVEL) >= STEPS_LEVEL } : {};
 }
 
 /**
- * Shows a parameter that a link has set, and lets the reader remove it.
+ * Shows a filter that only links can set, as a button that removes the filter.
  * @param {string} name
  */
 export function chip(name) {
   const value = route().query[name];
-  const onclick = () => refine({ [name]: undefined });
+  const onclick = () => updateQuery({ [name]: undefined });
   return (
     value && h("button", { onclick }, h("span.unseen", {}, "Remove filter "), `${words(name)}: ${value}`, icon("cross"))
   );
 }
 
 /**
- * Returns a parameter if it is among the choices.
+ * Returns a query parameter's value if it is one of the choices, and otherwise undefined.
  * @template {string} K @param {string} name @param {Record<K, unknown>} choices
  */
 export function chosen(name, choices) {
@@ -52,13 +53,13 @@ export function chosen(name, choices) {
 }
 
 /**
- * Returns a field for a whole name, which applies on Enter or on leaving the field.
+ * Returns an input for an exact-match filter, which is applied on Enter or when the input loses the focus.
  * @param {string} name
  */
-export function exact(name, placeholder = words(name)) {
+export function exactFilter(name, placeholder = words(name)) {
   if (name === "namespace" && ownNamespace()) return undefined;
   /** @param {{target: HTMLInputElement}} event */
-  const onchange = ({ target }) => refine({ [name]: target.value.trim() });
+  const onchange = ({ target }) => updateQuery({ [name]: target.value.trim() });
   return h("input", {
     "aria-label": words(name),
     placeholder,
@@ -78,7 +79,7 @@ const PERIODS = {
 
 export const period = () => filter("Period", "last", { choices: PERIODS });
 
-/** Returns the start of the chosen period. It moves by whole minutes, because each move begins a new search. */
+/** Returns the start of the selected period, rounded down to the minute, because each new value restarts the search. */
 export function since() {
   const hours = chosen("last", PERIODS);
   return hours && iso(Math.floor(now() / MINUTE_MS) * MINUTE_MS - Number.parseInt(hours, 10) * HOUR_MS);

@@ -1,4 +1,4 @@
-// Line icons on a grid of 16 by 16. Each state has a shape as well as a colour.
+// Line icons on a 16 by 16 grid. Each status has an icon, so that it can be recognized without its colour.
 
 import { h } from "../lib/dom.js";
 

@@ -1,7 +1,6 @@
-// The boxes that pages are made of.
+// The layout components that pages are built from: headings, cards, notices and links.
 
 import { h } from "../lib/dom.js";
-import { inRunWords } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { icon } from "./icon.js";
 
@@ -24,7 +23,10 @@ export function heading(title, { parent, badge, detail, actions } = {}) {
   );
 }
 
-/** @type {Child} stands for data that the reader may not see. A card with such content is left out. */
+/**
+ * A placeholder for data that the user may not see. `card` renders nothing if its content includes this value.
+ * @type {Child}
+ */
 export const FORBIDDEN = [];
 
 /** @param {string} title @param {Child} aside shown opposite the title @param {...Child} content */
@@ -38,7 +40,10 @@ export function card(title, aside, ...content) {
   );
 }
 
-/** @param {...Child} content */
+/**
+ * Returns a card without a title.
+ * @param {...Child} content
+ */
 export const sheet = (...content) => h("div.card", {}, content);
 
 /** @param {Child} first @param {Child} second */
@@ -60,7 +65,7 @@ export function notice(tone, title, detail, action) {
 export const empty = (title, hint) => h("div.empty", {}, hint ? [h("strong", {}, title), h("p", {}, hint)] : title);
 
 /**
- * Lists names and values, and leaves out the names that have no value.
+ * Returns a definition list of names and values, and omits the names without a value.
  * @param {Record<string, Child>} values
  */
 export function facts(values) {
@@ -78,12 +83,9 @@ export const link = (text, path, query) => h("a", { href: href(path, query) }, t
 export const code = (text) => h("code", {}, text);
 
 /**
- * Shows a node's sentence in the page's words, with its `commands` as code.
+ * Renders a message from the API, with text in backticks as code.
  * @param {string} text
  */
-export const prose = (text) =>
-  inRunWords(text)
-    .split(/`([^`]+)`/)
-    .map((part, at) => (at % 2 ? code(part) : part));
+export const prose = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? code(part) : part));
 
 export const NOTHING = h("span.muted", {}, "–");

@@ -1,4 +1,4 @@
-// Shows an answer, or its absence: still loading, refused, or empty.
+// Renders a reading (a cached API response), or a placeholder if it is loading, has failed, or is empty.
 
 import { status } from "../api/cluster.js";
 import { reload } from "../api/readings.js";
@@ -19,19 +19,19 @@ export function loaded({ data, problem, forbidden }, show) {
   if (forbidden) return FORBIDDEN;
   if (!problem) return [undefined, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
   const retry = h("button", { type: "button", onclick: () => reload() }, "Try again");
-  const mayPass = ![400, 404, 422].includes(problem.status);
+  const mayBeTransient = ![400, 404, 422].includes(problem.status);
   const message = notice(
     "warn",
     prose(sentence(problem.message)),
     data && "The data below may be out of date.",
-    mayPass && retry,
+    mayBeTransient && retry,
   );
-  // The frame of the page reports an outage once for all views.
+  // A network failure is not repeated above old data, because shell/frame.js reports it once for the whole page.
   return [!(data && !problem.status) && message, data && show(data)];
 }
 
 /**
- * Works like `loaded` for a page whose real heading needs the answer.
+ * Works like `loaded` for a whole page, and shows `title` as the heading until the data arrives.
  * @template T @param {string} title @param {Reading<T>} reading @param {(data: T) => Child} show
  */
 export const loadedPage = (title, reading, show) => [!reading.data && heading(title), loaded(reading, show)];
@@ -60,7 +60,7 @@ export function paged(reading, none, show) {
 }
 
 /**
- * Says so if a long search has not been repeated lately.
+ * Returns a note with the time of the results if they are old, which happens because long searches refresh rarely.
  * @param {Reading<unknown>} reading
  */
 export function age({ readMs, pending }) {

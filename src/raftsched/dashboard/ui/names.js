@@ -1,4 +1,4 @@
-// Names and links for the things that many pages mention.
+// Display names and links for jobs, executions, workflows, queues, callers and errors.
 
 import { may } from "../api/rights.js";
 import { capitalized, plural } from "../lib/format.js";
@@ -8,14 +8,14 @@ import { link } from "./layout.js";
 /** @typedef {{workflow_id?: string | null, workflow_name?: string, step?: string, scheduled_for?: string | null}} Step */
 
 /**
- * Returns "daily-import / prices", or "" outside a workflow.
+ * Returns "workflow / step", as in "daily-import / prices", or "" if the subject is not in a workflow.
  * @param {Step} subject
  */
 export const stepName = ({ workflow_id, workflow_name, step }) =>
   step ? `${workflow_name || `workflow ${workflow_id}`} / ${step}` : "";
 
 /**
- * Links to a step in its workflow's graph: at the tick of a run, or else at the newest.
+ * Returns a link to a step in its workflow's graph: at the subject's tick if it has one, or else at the newest tick.
  * @param {Step} subject
  */
 export const graphLink = ({ workflow_id, step, scheduled_for }, text = "Graph") =>
@@ -25,7 +25,7 @@ export const graphLink = ({ workflow_id, step, scheduled_for }, text = "Graph") 
 export const jobName = (job) => job.name || stepName(job) || `${job.handler} #${job.job_id}`;
 
 /** @param {Api.Execution} run */
-export const runName = (run) => run.job_name || stepName(run) || run.handler;
+export const executionName = (run) => run.job_name || stepName(run) || run.handler;
 
 /** @param {Api.Workflow} workflow */
 export const workflowName = ({ name, first_node, id }) => name || `${first_node} #${id}`;
@@ -38,7 +38,7 @@ export const jobLink = (subject) =>
   );
 
 /** @param {string | null} id */
-export const runLink = (id) => link(`Run ${id}`, `runs/${id}`);
+export const executionLink = (id) => link(`Execution ${id}`, `runs/${id}`);
 
 /** @param {string} name */
 export const queueLink = (name) => (may("GetQueue") ? link(name, `queues/${name}`) : name);
@@ -46,11 +46,14 @@ export const queueLink = (name) => (may("GetQueue") ? link(name, `queues/${name}
 /** @param {string} namespace @param {string} text */
 export const inNamespace = (namespace, text) => (namespace === "default" ? text : `${namespace} · ${text}`);
 
-/** @param {Api.Caller | null} caller */
+/**
+ * Returns a caller's display name. A "stated" name is one that the caller claimed without authentication.
+ * @param {Api.Caller | null} caller
+ */
 export function callerName(caller) {
   if (!caller?.name) return "Anonymous";
-  if (caller.proof === "STATED") return `${caller.name} (stated)`;
-  const proven = caller.proof === "TOKEN" ? `token ${caller.name}` : caller.name;
+  if (caller.proof === "STATED") return `${caller.name} (stated)`; // released name
+  const proven = caller.proof === "TOKEN" ? `token ${caller.name}` : caller.name; // released name
   return caller.stated_name ? `${caller.stated_name} (stated, with ${proven})` : proven;
 }
 
@@ -61,7 +64,8 @@ export function callerName(caller) {
 export const className = (errorClass) => errorClass.split(".").at(-1) || "Error";
 
 /**
- * Returns the first line, with a short class name. If that line only introduces output, the last line is added.
+ * Returns an error's first line, without the module of its class. If that line ends in a colon, as before a command's
+ * output, the last line is appended.
  * @param {string} error
  */
 export function errorLine(error) {

@@ -1,7 +1,7 @@
-// Lets arrow keys move among the many items of a chart, which then needs only one stop of the Tab key.
+// Implements a roving tabindex: a chart is a single Tab stop, and the arrow keys move the focus among its items.
 
 /** @param {KeyboardEvent & {currentTarget: Element}} event */
-export function rove(event) {
+export function moveFocus(event) {
   const items = /** @type {HTMLElement[]} */ ([...event.currentTarget.querySelectorAll("[tabindex]")]);
   const at = items.indexOf(/** @type {HTMLElement} */ (event.target));
   const to = {

@@ -1,4 +1,4 @@
-// Gives every state its word, colour and shape, the same on all pages.
+// Maps every status to its label, colour and icon, so that it looks the same on all pages.
 
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
@@ -46,32 +46,32 @@ const LOOKS = {
 /** @type {Record<string, string>} */
 const SKIP_REASONS = {
   OVERLAP: "The previous run had not finished",
-  CATCH_UP: "The time was missed, and the catch-up policy left it out",
+  CATCH_UP: "The time was missed, and the catch-up policy skipped it",
   CANCELLED: "The job was cancelled",
   PAUSED: "The job was paused",
-  START_DEADLINE: "No worker took it before its start deadline",
+  START_DEADLINE: "No worker leased it before its start deadline",
   CALENDAR: "A calendar excludes this time",
   UPDATED: "The schedule was changed",
   UPSTREAM: "Its upstreams did not meet the dependency rule",
 };
 
 /** @param {string | null} status */
-export function look(status) {
+export function appearance(status) {
   const [tone, shape, label] = LOOKS[status ?? ""] ?? ["plain", "dash"];
   return { tone, shape, label: label ?? words(status ?? "unknown") };
 }
 
 /** @param {string | null} status */
 export function badge(status) {
-  const { tone, shape, label } = look(status);
+  const { tone, shape, label } = appearance(status);
   return h("span.badge", { class: tone }, icon(shape), label);
 }
 
 /**
- * Returns the state to show for an execution. The API's FAILED means that another attempt will follow.
+ * Returns the status to display for an execution. In the API, FAILED means that another attempt will follow.
  * @param {{status: string | null, attempt: number}} execution
  */
-export function runStatus({ status, attempt }) {
+export function executionStatus({ status, attempt }) {
   if (status === "FAILED") return "RETRYING";
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
 }

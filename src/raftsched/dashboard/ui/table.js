@@ -5,7 +5,8 @@ import { h } from "../lib/dom.js";
 /** @import {Child} from "../lib/dom.js" */
 
 /**
- * A heading, the content of a cell, and the cell's kind: `wide` takes the spare room, `actions` hides its heading.
+ * A column: its heading, a function that renders a cell, and its kind. A `wide` column takes the spare width, and an
+ * `actions` column hides its heading.
  * @template T
  * @typedef {[string, (row: T) => Child, ("number" | "wide" | "actions")?]} Column
  */
@@ -36,7 +37,7 @@ export function table(rows, key, wanted) {
 }
 
 /**
- * A long list on a phone. Each row has two lines, which are cut off at the edge.
+ * Returns a compact table for phones. Each row has two lines, which are truncated at the edge of the screen.
  * @template T @param {T[]} rows @param {(row: T) => unknown} key
  * @param {(row: T) => {name: Child, status: Child, detail: Child, time: Child}} brief
  */
@@ -57,7 +58,7 @@ export function briefTable(rows, key, brief) {
 }
 
 /**
- * The content of a cell with a second, quieter line.
+ * Returns the content of a cell with a second line in muted text.
  * @param {Child} first @param {Child} second
  */
 export const twoLines = (first, second) => [h("div", {}, first), second && h("div.detail", {}, second)];

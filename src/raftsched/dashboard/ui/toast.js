@@ -1,4 +1,5 @@
-// Reports the outcome of an action. A failure stays until it is dismissed.
+// The toast that reports an action's outcome. A success disappears by itself, and a failure stays until it is
+// dismissed.
 
 import { h } from "../lib/dom.js";
 import { redraw } from "../lib/redraw.js";
@@ -13,7 +14,7 @@ let message;
 let timer = 0;
 
 /** @param {Child} text @param {import("./layout.js").Tone} tone */
-export function tell(text, tone = "good") {
+export function showToast(text, tone = "good") {
   clearTimeout(timer);
   message = notice(tone, text, undefined, h("button", { onclick: dismiss }, "Dismiss"));
   if (tone === "good") timer = setTimeout(dismiss, SHOWN_MS);

@@ -1,18 +1,19 @@
-// Selects a workflow's step by a part of its name. Enter moves to the next match, and Shift+Enter to the previous one.
+// The search box that selects a workflow's step by part of its name. Enter moves to the next match, and Shift+Enter to
+// the previous match.
 
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { refine, route } from "../lib/route.js";
+import { route, updateQuery } from "../lib/route.js";
 
 /** @param {string[]} names */
-export function nodeFinder(names) {
+export function stepFinder(names) {
   const { q = "", node = "" } = route().query;
   const found = matches(names, q);
   const position = found.indexOf(node);
-  const tally =
+  const summary =
     position < 0 ? `${plural(found.length, "step")} found` : `${count(position + 1)} of ${count(found.length)}`;
   return [
-    h("span", { role: "status" }, q.trim() && h("span.badge", { class: found.length ? "busy" : "warn" }, tally)),
+    h("span", { role: "status" }, q.trim() && h("span.badge", { class: found.length ? "busy" : "warn" }, summary)),
     h("input", {
       type: "search",
       "aria-label": "Find a step",
@@ -20,7 +21,7 @@ export function nodeFinder(names) {
       title: "Enter selects the next match",
       value: q,
       /** @param {{target: HTMLInputElement}} event */
-      oninput: ({ target }) => refine({ q: target.value, node: matches(names, target.value)[0] }),
+      oninput: ({ target }) => updateQuery({ q: target.value, node: matches(names, target.value)[0] }),
       /** @param {KeyboardEvent} event */
       onkeydown: ({ key, shiftKey }) => {
         if (key === "Enter") move(names, shiftKey ? -1 : 1);
@@ -34,7 +35,7 @@ function move(names, step) {
   const { q = "", node = "" } = route().query;
   const found = matches(names, q);
   const position = found.indexOf(node);
-  if (found.length) refine({ node: found.at(position < 0 ? 0 : (position + step) % found.length) });
+  if (found.length) updateQuery({ node: found.at(position < 0 ? 0 : (position + step) % found.length) });
 }
 
 /**

@@ -1,14 +1,14 @@
-// The audit trail, and the latest bulk actions.
+// The Audit page: the audit trail, and the latest bulk actions.
 
 import { read } from "../api/readings.js";
 import { route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
 import { bulkList } from "../panels/bulk-actions.js";
-import { chip, exact, filters, period, since } from "../ui/filters.js";
+import { chip, exactFilter, filters, period, since } from "../ui/filters.js";
 import { card, columns, empty, heading } from "../ui/layout.js";
 import { loaded, PAGE_SIZE, paged } from "../ui/loaded.js";
 
-export function changesPage() {
+export function auditPage() {
   const { caller, action, namespace, job, cursor } = route().query;
   const records = read(
     "GET /api/audit",
@@ -17,10 +17,16 @@ export function changesPage() {
   );
   const bulks = read("GET /api/bulk-actions", { limit: 20 });
   return [
-    heading("Changes", { detail: "Every change with its caller, newest first" }),
-    filters(exact("caller"), exact("action", "Action, as job.pause"), exact("namespace"), period(), chip("job")),
+    heading("Audit", { detail: "Every change with its caller, newest first" }),
+    filters(
+      exactFilter("caller"),
+      exactFilter("action", "Action, such as job.pause"),
+      exactFilter("namespace"),
+      period(),
+      chip("job"),
+    ),
     columns(
-      card("Audit trail", undefined, paged(records, empty("No changes found"), auditList)),
+      card("Audit trail", undefined, paged(records, empty("No audit records found"), auditList)),
       card(
         "Bulk actions",
         undefined,

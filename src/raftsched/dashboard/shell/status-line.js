@@ -1,4 +1,6 @@
-// The truth line says how far the page can be trusted. On Nodes it adds the log entry and compares the digests.
+// The status line at the bottom of every page. It shows which node supplies the data, how recent the data is, and how
+// many nodes are connected. On the Nodes page it shows the node's applied log entry, and compares the nodes' state
+// digests.
 
 import { members, status } from "../api/cluster.js";
 import { live, toggleFrozen } from "../api/live.js";
@@ -10,7 +12,7 @@ import { clock } from "../lib/time.js";
 
 const DIFFER = "DIGESTS DIFFER";
 
-export function truthLine() {
+export function statusLine() {
   const { data, problem, readMs } = status();
   const all = members();
   const tone =
@@ -20,7 +22,7 @@ export function truthLine() {
         ? "warn"
         : "good";
   return h(
-    "footer.truth",
+    "footer.status-line",
     {},
     data
       ? h(
@@ -42,20 +44,23 @@ export function truthLine() {
   );
 }
 
-/** @param {Api.GetStatusResponse} seen @param {ReturnType<typeof members>} all */
-function presence(seen, all) {
-  if (!seen.has_quorum) return "no quorum";
+/** @param {Api.GetStatusResponse} cluster @param {ReturnType<typeof members>} all */
+function presence(cluster, all) {
+  if (!cluster.has_quorum) return "no quorum";
   if (digests(all) === DIFFER) return "THE NODES' DATA DIFFERS";
   return `${all.filter(({ connected }) => connected).length} of ${plural(all.length, "node")} connected`;
 }
 
-/** @param {Api.GetStatusResponse} seen @param {ReturnType<typeof members>} all */
-function confirmation(seen, all) {
-  if (!seen.has_quorum) return "no quorum";
+/**
+ * Says how many voters are known to have the log entry that the current node applied last.
+ * @param {Api.GetStatusResponse} cluster @param {ReturnType<typeof members>} all
+ */
+function confirmation(cluster, all) {
+  if (!cluster.has_quorum) return "no quorum";
   const voters = all.filter(({ role }) => role !== "LEARNER");
   const known = voters.filter(
-    ({ id, own, match_index }) =>
-      id === seen.node || Math.max(match_index, own?.commit_index ?? 0) >= seen.applied_index,
+    ({ id, ownStatus, match_index }) =>
+      id === cluster.node || Math.max(match_index, ownStatus?.commit_index ?? 0) >= cluster.applied_index,
   ).length;
   // A node applies an entry only after a majority has stored it.
   const confirmed = Math.max(known, Math.floor(voters.length / 2) + 1);
@@ -63,14 +68,15 @@ function confirmation(seen, all) {
 }
 
 /**
- * Digests can be compared only at the same entry, where busy nodes are rarely caught.
+ * Summarizes whether the nodes' digests agree. Digests can be compared only at the same applied index, and busy nodes
+ * rarely report the same index.
  * @param {ReturnType<typeof members>} all
  */
 function digests(all) {
-  const answers = all.flatMap(({ own }) => own ?? []);
-  const groups = [...Map.groupBy(answers, ({ applied_index }) => applied_index).values()];
+  const statuses = all.flatMap(({ ownStatus }) => ownStatus ?? []);
+  const groups = [...Map.groupBy(statuses, ({ applied_index }) => applied_index).values()];
   const differ = groups.some((group) => group.some(({ state_digest }) => state_digest !== group[0].state_digest));
-  if (differ || answers.some(({ health }) => health === "DIVERGED")) return DIFFER;
+  if (differ || statuses.some(({ health }) => health === "DIVERGED")) return DIFFER;
   const equal = Math.max(...groups.map(({ length }) => length));
   return equal > 1 ? `${equal === all.length ? "all" : equal} digests equal` : "no divergence reported";
 }

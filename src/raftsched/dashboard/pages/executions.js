@@ -1,12 +1,12 @@
-// The executions of all jobs, newest first.
+// The Executions page: the executions of all jobs, newest first.
 
 import { read } from "../api/readings.js";
 import { bulkAction } from "../dialogs/bulk.js";
 import { words } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { runTable } from "../panels/run-table.js";
-import { byName, chip, chosen, exact, filter, filters, period, search, since } from "../ui/filters.js";
+import { executionTable } from "../panels/execution-table.js";
+import { byName, chip, chosen, exactFilter, filter, filters, period, search, since } from "../ui/filters.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -22,7 +22,7 @@ const STATUSES = {
 };
 const CHOICES = { "": "Any status", ...Object.fromEntries(Object.keys(STATUSES).map((key) => [key, words(key)])) };
 
-export function runsPage() {
+export function executionsPage() {
   const { q, namespace, handler, queue, cause, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
@@ -39,21 +39,21 @@ export function runsPage() {
   const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
-    heading("Runs", {
-      detail: "The runs of all jobs, newest first",
+    heading("Executions", {
+      detail: "The executions of all jobs, newest first",
       actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
     }),
     filters(
-      search("Search by job, workflow, step or run id"),
+      search("Search by job, workflow, step or execution id"),
       filter("Status", "status", { choices: CHOICES }),
       period(),
-      exact("handler"),
-      exact("queue"),
-      exact("namespace"),
+      exactFilter("handler"),
+      exactFilter("queue"),
+      exactFilter("namespace"),
       chip("cause"),
     ),
     bulkProgress(),
-    id && link(`Open run ${id}`, `runs/${id}`),
-    sheet(paged(reading, empty("No runs found"), runTable)),
+    id && link(`Open execution ${id}`, `runs/${id}`),
+    sheet(paged(reading, empty("No executions found"), executionTable)),
   ];
 }
