@@ -22,45 +22,46 @@ import (
 )
 
 const (
-	// An attempt without an answer doubles the next one's time: a node that hangs must not use up the whole call.
-	firstAttempt = 3 * time.Second
-	firstPause   = 50 * time.Millisecond
-	longestPause = 2 * time.Second
-	// A node that has failed, or was silent, is the last choice for so long.
-	sitOutAfterError   = time.Second
-	sitOutAfterSilence = 15 * time.Second
+	// The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and
+	// it doubles after each attempt that times out.
+	firstAttemptTimeout = 3 * time.Second
+	firstPause          = 50 * time.Millisecond
+	longestPause        = 2 * time.Second
+	// How long the client avoids a node after an error, and after a timeout.
+	avoidAfterError   = time.Second
+	avoidAfterTimeout = 15 * time.Second
 )
 
-// Client makes calls over all nodes of a cluster. Share one among all goroutines.
+// Client calls the API of a cluster. It is safe for concurrent use; share one among all goroutines.
 //
-// A call moves on to the next node until one answers. A change gets a request id, so it is carried out once however
-// often it is sent. A read sees at least the client's own changes. Errors are of the type [*Error].
+// A call is retried on the next node until one responds. Every write gets a request id, so it takes effect only once,
+// however often it is sent. A read sees at least the client's own writes. Errors have the type [*Error].
 //
-// Client is a [grpc.ClientConnInterface], so all of this holds for the generated stubs too:
+// Client implements [grpc.ClientConnInterface], so calls through the generated stubs behave in the same way:
 //
 //	raftschedv1.NewJobServiceClient(client).PauseJob(ctx, &raftschedv1.PauseJobRequest{Id: job.Id})
 type Client struct {
 	config Config
 	nodes  []*node
 
-	mu   sync.Mutex
-	turn int
-	// The highest Raft index in any answer.
+	mu     sync.Mutex
+	cursor int
+	// index is the highest Raft index in any response. Reads send it as their minimum index.
 	index uint64
 }
 
 type node struct {
-	channel      *grpc.ClientConn
-	sitsOutUntil time.Time
+	channel    *grpc.ClientConn
+	avoidUntil time.Time
 }
 
-// NewClient checks the configuration. The client connects at its first call.
+// NewClient validates the configuration and returns a client, which connects at its first call.
 func NewClient(config Config) (*Client, error) {
 	config, err := config.complete()
 	if err != nil {
 		return nil, err
 	}
-	client := &Client{config: config, turn: mathrand.N(len(config.Nodes))}
+	client := &Client{config: config, cursor: mathrand.N(len(config.Nodes))}
 	for _, address := range config.Nodes {
 		channel, err := config.dial(address)
 		if err != nil {
@@ -71,7 +72,7 @@ func NewClient(config Config) (*Client, error) {
 	return client, nil
 }
 
-// Close ends the connections, and the calls that are under way.
+// Close closes the connections, and aborts the calls that are in flight.
 func (c *Client) Close() error {
 	var errs []error
 	for _, node := range c.nodes {
@@ -81,7 +82,7 @@ func (c *Client) Close() error {
 }
 
 // Invoke makes a unary call for a generated stub.
-func (c *Client) Invoke(ctx context.Context, method string, request, answer any, options ...grpc.CallOption) error {
+func (c *Client) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
@@ -89,28 +90,29 @@ func (c *Client) Invoke(ctx context.Context, method string, request, answer any,
 	}
 	message := proto.Clone(request.(proto.Message))
 	requestID := c.prepare(message.ProtoReflect())
-	// The error of a call that runs out of time: a node's answer tells more than the network's.
-	var telling *Error
+	// bestError is returned if the call runs out of time. An error from a node is preferred to a network error, because
+	// it is more informative. inDoubt means that an earlier attempt of a write may have taken effect.
+	var bestError *Error
 	inDoubt := false
-	patience, pause := firstAttempt, firstPause
+	timeout, pause := firstAttemptTimeout, firstPause
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
 		var reached peer.Peer
-		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), patience)
-		err := node.channel.Invoke(attemptCtx, method, message, answer, append(slices.Clip(options), grpc.Peer(&reached))...)
+		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
+		err := node.channel.Invoke(attemptCtx, method, message, response, append(slices.Clip(options), grpc.Peer(&reached))...)
 		cancel()
 		if err == nil {
-			if indexed, ok := answer.(interface{ GetIndex() uint64 }); ok {
-				c.saw(indexed.GetIndex())
+			if indexed, ok := response.(interface{ GetIndex() uint64 }); ok {
+				c.observeIndex(indexed.GetIndex())
 			}
 			return nil
 		}
 		failure := fromRPC(err)
 		failure.RequestID = requestID
 		if index, err := strconv.ParseUint(failure.Metadata["index"], 10, 64); err == nil {
-			c.saw(index)
+			c.observeIndex(index)
 		}
-		// Full disks refuse this attempt, but prove nothing about an earlier one.
+		// This attempt was rejected, but an earlier attempt may still have taken effect.
 		if inDoubt && failure.Reason == "DISKS_NEARLY_FULL" {
 			return outcomeUnknown(failure)
 		}
@@ -120,33 +122,33 @@ func (c *Client) Invoke(ctx context.Context, method string, request, answer any,
 		if requestID != "" && (failure.Reason == ErrOutcomeUnknown || failure.fromNetwork() && reached.Addr != nil) {
 			inDoubt = true
 		}
-		if telling == nil || !failure.fromNetwork() || telling.fromNetwork() && ctx.Err() == nil {
-			telling = failure
+		if bestError == nil || !failure.fromNetwork() || bestError.fromNetwork() && ctx.Err() == nil {
+			bestError = failure
 		}
 		if failure.Code == codes.DeadlineExceeded {
-			patience *= 2
-			c.sitOut(node, sitOutAfterSilence)
+			timeout *= 2
+			c.avoid(node, avoidAfterTimeout)
 		} else {
-			c.sitOut(node, sitOutAfterError)
+			c.avoid(node, avoidAfterError)
 		}
 		if attempt%len(c.nodes) == 0 {
 			pause = backOff(ctx, pause)
 		}
-		if telling.cause = ctx.Err(); telling.cause != nil {
+		if bestError.cause = ctx.Err(); bestError.cause != nil {
 			if inDoubt {
-				return outcomeUnknown(telling)
+				return outcomeUnknown(bestError)
 			}
-			if telling.Reason == ErrUnavailable {
-				telling.Message = fmt.Sprintf("no node answers at %s: check the addresses, and that both sides use TLS "+
-					"or neither does (%s)", strings.Join(c.config.Nodes, ", "), telling.Message)
+			if bestError.Reason == ErrUnavailable {
+				bestError.Message = fmt.Sprintf("no node responds at %s: check the addresses, and that both sides use TLS "+
+					"or neither does (%s)", strings.Join(c.config.Nodes, ", "), bestError.Message)
 			}
-			return telling
+			return bestError
 		}
 	}
 }
 
-// NewStream opens a stream for a generated stub, at the first node that can be reached. A stream that breaks is not
-// opened again, and its errors are gRPC's own.
+// NewStream opens a stream for a generated stub, on the first node that is reachable. A stream that breaks is not
+// reopened, and returns plain gRPC errors.
 func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method string, options ...grpc.CallOption) (stream grpc.ClientStream, err error) {
 	ctx = c.config.withIdentity(ctx)
 	for range c.nodes {
@@ -154,7 +156,7 @@ func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method st
 		if stream, err = node.channel.NewStream(ctx, kind, method, options...); err == nil {
 			return stream, nil
 		}
-		c.sitOut(node, sitOutAfterSilence)
+		c.avoid(node, avoidAfterTimeout)
 	}
 	return nil, fromRPC(err)
 }
@@ -185,38 +187,38 @@ func (c *Client) prepare(request protoreflect.Message) string {
 	return request.Get(id).String()
 }
 
-func (c *Client) saw(index uint64) {
+func (c *Client) observeIndex(index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.index = max(c.index, index)
 }
 
-// pick returns the next node in turn that does not sit out. If all do, each gets its turn.
+// pick returns the next node in round-robin order that is not being avoided. If all nodes are, it rotates through all.
 func (c *Client) pick() *node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range len(c.nodes) + 1 {
-		c.turn = (c.turn + 1) % len(c.nodes)
-		if time.Now().After(c.nodes[c.turn].sitsOutUntil) {
+		c.cursor = (c.cursor + 1) % len(c.nodes)
+		if time.Now().After(c.nodes[c.cursor].avoidUntil) {
 			break
 		}
 	}
-	return c.nodes[c.turn]
+	return c.nodes[c.cursor]
 }
 
-func (c *Client) sitOut(node *node, duration time.Duration) {
+func (c *Client) avoid(node *node, duration time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	node.sitsOutUntil = time.Now().Add(duration)
+	node.avoidUntil = time.Now().Add(duration)
 }
 
 func outcomeUnknown(last *Error) *Error {
 	unknown := *last
-	unknown.Reason, unknown.Message = ErrOutcomeUnknown, "the request may still be carried out: "+last.Message
+	unknown.Reason, unknown.Message = ErrOutcomeUnknown, "the request may still take effect: "+last.Message
 	return &unknown
 }
 
-// backOff waits for about this pause, and returns the next one.
+// backOff sleeps for a random time between half of pause and pause, and returns the next, doubled pause.
 func backOff(ctx context.Context, pause time.Duration) time.Duration {
 	sleep(ctx, pause/2+mathrand.N(pause/2))
 	return min(2*pause, longestPause)

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uptime is the clock of sessions. It counts the time in which the machine was suspended, as the cluster does.
+// uptime is the monotonic clock for session deadlines. It keeps counting while the machine is suspended, because the
+// session's TTL in the cluster also keeps running.
 func uptime() time.Duration {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {

@@ -6,5 +6,5 @@ import "time"
 
 var processStart = time.Now()
 
-// uptime is the clock of sessions. It may stand still while the machine is suspended.
+// uptime is the monotonic clock for session deadlines. On these systems it may stop while the machine is suspended.
 func uptime() time.Duration { return time.Since(processStart) }

@@ -1,7 +1,7 @@
 // Package raftsched registers jobs with a raftsched cluster, and runs them.
 //
-// A [Client] makes calls over all nodes. A [Worker] runs the functions that [Handle] has registered. The package
-// raftschedv1 holds the messages, and a stub for every call of the API.
+// A [Client] calls the API, and fails over between the nodes. A [Worker] runs the functions that are registered with
+// [Handle]. The package raftschedv1 contains the generated messages, and a stub for every call of the API.
 package raftsched
 
 import (
@@ -32,17 +32,17 @@ const (
 	connectTimeout  = 5 * time.Second
 )
 
-// Config says how to reach a cluster. A field that is not set comes from the environment.
+// Config describes how to connect to a cluster. Fields that are not set are read from the environment.
 type Config struct {
 	// Nodes holds addresses as "host:port". Default: RAFTSCHED_NODES, or else the nodes of `raftsched dev`.
 	Nodes []string
-	// Token is sent with every call. Default: RAFTSCHED_TOKEN, or else the file RAFTSCHED_TOKEN_FILE. The file may be
-	// replaced while the program runs.
+	// Token is sent with every call. Default: RAFTSCHED_TOKEN, or else the content of the file that
+	// RAFTSCHED_TOKEN_FILE names. That file may be replaced while the program runs.
 	Token string
 	// TLS encrypts the connections. Default: the files RAFTSCHED_TLS_AUTHORITY, RAFTSCHED_TLS_CERTIFICATE and
 	// RAFTSCHED_TLS_KEY, or else no encryption. Each new connection reads the files again.
 	TLS *tls.Config
-	// Caller is the name in the audit trail. Default: RAFTSCHED_CALLER, or else user@host.
+	// Caller is the name that the audit trail records for this client. Default: RAFTSCHED_CALLER, or else user@host.
 	Caller string
 	// Timeout bounds a call with all its retries, unless the call's context has a deadline. Default: 30 s.
 	Timeout time.Duration
@@ -96,7 +96,7 @@ func (c Config) dial(address string) (*grpc.ClientConn, error) {
 		grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, PermitWithoutStream: true}),
-		// A node that restarts should be used again within seconds, not after gRPC's two minutes.
+		// gRPC's default backoff grows to two minutes, but a restarted node should be used again within seconds.
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: firstPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestPause},
 			MinConnectTimeout: connectTimeout,
@@ -104,7 +104,8 @@ func (c Config) dial(address string) (*grpc.ClientConn, error) {
 	)
 }
 
-// readNamedFile leaves the path out of its error, because the variable may hold the secret in place of a path.
+// readNamedFile reads the file that an environment variable names. Its error omits the path, because the variable may
+// have been set to the secret itself by mistake.
 func readNamedFile(variable, path string) ([]byte, error) {
 	content, err := os.ReadFile(path)
 	if err != nil {

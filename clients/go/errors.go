@@ -18,7 +18,7 @@ type Reason string
 
 func (r Reason) Error() string { return string(r) }
 
-// The reasons that most programs meet.
+// The most common reasons.
 const (
 	ErrInvalidField        Reason = "INVALID_FIELD"
 	ErrNameTaken           Reason = "NAME_TAKEN"
@@ -30,22 +30,22 @@ const (
 	ErrUnauthenticated     Reason = "UNAUTHENTICATED"
 	ErrPermissionDenied    Reason = "PERMISSION_DENIED"
 	ErrUnavailable         Reason = "UNAVAILABLE"
-	// ErrOutcomeUnknown means that a change may still be carried out. Repeat it with [Error.RequestID].
+	// ErrOutcomeUnknown means that a write may or may not take effect. Retry it safely with [Error.RequestID].
 	ErrOutcomeUnknown Reason = "OUTCOME_UNKNOWN"
 	// ErrJobFailed means that a job became a dead letter, was cancelled or can no longer run.
 	ErrJobFailed Reason = "JOB_FAILED"
 )
 
-// Error describes a failed call or a wrong setting. Get it with [errors.As].
+// Error describes a failed call or an invalid setting. Get it with [errors.As].
 type Error struct {
 	Code codes.Code
-	// Reason is the name of the code if the error comes from gRPC or a proxy.
+	// Reason is the node's reason for the error. If the error comes from gRPC or a proxy, it is the name of Code.
 	Reason  Reason
 	Message string
-	// Field names the wrong input, if there is one.
+	// Field names the invalid input, if there is one.
 	Field    string
 	Metadata map[string]string
-	// RequestID is the id under which a change was sent.
+	// RequestID is the request id with which a write was sent.
 	RequestID string
 
 	cause error
@@ -67,13 +67,13 @@ func (e *Error) retryable() bool {
 	case "OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED":
 		return true
 	case "INTERNAL":
-		// A proxy has cut the call off.
+		// RST_STREAM means that a proxy has aborted the call.
 		return strings.Contains(e.Message, "RST_STREAM")
 	}
 	return e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded
 }
 
-// fromNetwork reports whether a retryable error arose without a node's answer.
+// fromNetwork reports whether a retryable error comes from gRPC or a proxy, and not from a node's response.
 func (e *Error) fromNetwork() bool { return e.Reason == reasonOf(e.Code) }
 
 func invalid(field, format string, values ...any) *Error {
@@ -82,9 +82,9 @@ func invalid(field, format string, values ...any) *Error {
 }
 
 func fromRPC(err error) *Error {
-	answer := status.Convert(err)
-	typed := &Error{Code: answer.Code(), Reason: reasonOf(answer.Code()), Message: answer.Message()}
-	for _, detail := range answer.Details() {
+	response := status.Convert(err)
+	typed := &Error{Code: response.Code(), Reason: reasonOf(response.Code()), Message: response.Message()}
+	for _, detail := range response.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
 			typed.Reason, typed.Metadata = Reason(detail.Reason), detail.Metadata
@@ -100,11 +100,11 @@ func fromRPC(err error) *Error {
 // reasonOf turns DeadlineExceeded into DEADLINE_EXCEEDED.
 func reasonOf(code codes.Code) Reason {
 	var name strings.Builder
-	for i, letter := range code.String() {
-		if i > 0 && unicode.IsUpper(letter) {
+	for i, char := range code.String() {
+		if i > 0 && unicode.IsUpper(char) {
 			name.WriteByte('_')
 		}
-		name.WriteRune(unicode.ToUpper(letter))
+		name.WriteRune(unicode.ToUpper(char))
 	}
 	return Reason(name.String())
 }

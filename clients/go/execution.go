@@ -26,16 +26,17 @@ type Execution struct {
 	JobID uint64
 	// ScheduledFor is the occurrence's time on its schedule, without jitter, backoff or delay.
 	ScheduledFor time.Time
-	// Attempt counts from 1. A failure raises it, but a lost lease does not.
+	// Attempt counts from 1. A failure increments it, but a lost lease does not.
 	Attempt     int
 	MaxAttempts int
-	// Token grows with every lease, so a store that remembers the highest can refuse an attempt that was overtaken.
+	// Token is the fencing token, which increases with every lease. An external store that remembers the highest token
+	// can reject the writes of a stale attempt.
 	Token uint64
 
 	Handler, Namespace, Queue, Tenant, ContentType string
-	// Upstreams lists the jobs that this execution follows. An upstream without an execution has the ExecutionId 0.
+	// Upstreams lists the jobs that this execution depends on. ExecutionId is 0 for an upstream that has not run.
 	Upstreams []*pb.UpstreamExecution
-	// LastProgress is the JSON value of the last progress of earlier attempts, or nil.
+	// LastProgress is the JSON value of the latest progress that an earlier attempt reported, or nil.
 	LastProgress json.RawMessage
 
 	client   *Client
@@ -43,14 +44,14 @@ type Execution struct {
 	reports  atomic.Uint64
 }
 
-// IdempotencyKey is the same for every attempt of the occurrence, and in every language.
+// IdempotencyKey returns a key that is the same for every attempt of the occurrence, and in the SDKs of all languages.
 func (e *Execution) IdempotencyKey() string {
 	return fmt.Sprintf("%d@%d", e.JobID, e.ScheduledFor.UnixMilli())
 }
 
-// Progress reports how far the handler has come, for people and for the next attempt. The value is JSON of up to
-// 4 KiB. A number with a total above 0 shows as a bar. The call never waits: the worker sends the latest report once a
-// second, and when the attempt ends.
+// Progress reports the handler's progress, for display and for the next attempt. The value must encode to at most 4 KiB
+// of JSON. The dashboard shows a numeric value with a total above 0 as a bar. The call never blocks: the worker sends
+// the latest report once per second, and when the attempt ends.
 func (e *Execution) Progress(value any, total float64, message string) error {
 	encoded, err := json.Marshal(value)
 	switch {
@@ -59,14 +60,14 @@ func (e *Execution) Progress(value any, total float64, message string) error {
 	case len(encoded) > maxProgressBytes:
 		return invalid("value", "has %d bytes as JSON, and the limit is %d", len(encoded), maxProgressBytes)
 	case !(total >= 0) || math.IsInf(total, 1):
-		return invalid("total", "must be a finite number from 0 on")
+		return invalid("total", "must be a finite number of at least 0")
 	}
-	e.progress.Store(&pb.ProgressReport{Value: encoded, Total: total, Message: cut(message, 2000), Sequence: e.reports.Add(1)})
+	e.progress.Store(&pb.ProgressReport{Value: encoded, Total: total, Message: truncate(message, 2000), Sequence: e.reports.Add(1)})
 	return nil
 }
 
-// UpstreamResult returns the result of an upstream. Name it by its step in the workflow, or by its job's id in decimal.
-// The error is [ErrNoResult] if the upstream did not succeed.
+// UpstreamResult returns the result of an upstream job. The argument upstream is the name of a workflow step, or a job
+// id in decimal. The error is [ErrNoResult] if the upstream did not succeed.
 func UpstreamResult[T any](ctx context.Context, e *Execution, upstream string) (result T, err error) {
 	for _, found := range e.Upstreams {
 		if found.Node != upstream && fmt.Sprint(found.JobId) != upstream {
@@ -77,23 +78,24 @@ func UpstreamResult[T any](ctx context.Context, e *Execution, upstream string) (
 		}
 		return resultOf[T](ctx, e.client, found.ExecutionId)
 	}
-	return result, invalid("upstream", "%q is no upstream of this execution", upstream)
+	return result, invalid("upstream", "%q is not an upstream of this execution", upstream)
 }
 
-// ErrKeyBusy means that another attempt is at work on a dedup key. A handler that returns it is put off for a few
-// seconds, without using an attempt.
-var ErrKeyBusy = snooze(errors.New("another attempt is at work on the key"), busyKeyDelay)
+// ErrKeyBusy means that another attempt has claimed a dedup key. If a handler returns it, the execution is snoozed for
+// five seconds, without using an attempt.
+var ErrKeyBusy = snooze(errors.New("another attempt has claimed the key"), busyKeyDelay)
 
-// A Key names work that should be done once. The zero Key stands for the execution's idempotency key.
+// A Key identifies work that should be done only once. The zero Key uses the execution's idempotency key.
 type Key struct {
-	// Name is shared by all handlers of the namespace, in every language.
+	// Name is the key itself. All handlers of a namespace share the same keys, whatever their language.
 	Name string
 	// Keep is how long the cluster remembers the key. Default: 7 days.
 	Keep time.Duration
 }
 
-// Dedup claims a key, calls work, and stores its result. If the key is done already, Dedup returns the stored result
-// instead. After an error or a lost lease the next attempt takes the key over, and cannot know how far work came.
+// Dedup claims a key, calls work, and stores its result. If the key is already completed, Dedup returns the stored
+// result instead. After an error or a lost lease, the next attempt takes over the key and calls work again, although
+// the earlier call may have done a part of the work.
 func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, error)) (result T, err error) {
 	keys := pb.NewDedupServiceClient(e.client)
 	name := cmp.Or(key.Name, e.IdempotencyKey())
@@ -113,7 +115,8 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 	if result, err = work(); err != nil {
 		return result, err
 	}
-	// The work must not be done again, even if the handler was stopped or its result cannot be kept.
+	// The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
+	// repeated.
 	encoded, refusal := encodeResult(result)
 	completion := &pb.CompleteRequest{Namespace: e.Namespace, Key: name, Token: e.Token, Result: encoded}
 	if _, err = keys.Complete(context.WithoutCancel(ctx), completion); err != nil {

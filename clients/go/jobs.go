@@ -13,7 +13,7 @@ import (
 	pb "raftsched/raftschedv1"
 )
 
-// An Option sets a part of a new job. For a setting without an Option, write one:
+// An Option configures a new job. For a setting that has no predefined Option, write your own:
 //
 //	func(r *raftschedv1.CreateJobRequest) { r.Job.Tenant = "acme" }
 type Option func(*pb.CreateJobRequest)
@@ -51,30 +51,30 @@ func Namespace(name string) Option { return func(r *pb.CreateJobRequest) { r.Job
 // Queue puts the job into a queue other than "default".
 func Queue(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Queue = name } }
 
-// Retry allows so many attempts in all. The pause after the first is backoff, and doubles each time.
+// Retry sets the maximum number of attempts, and the delay before the first retry. The delay doubles with each retry.
 func Retry(attempts uint32, backoff time.Duration) Option {
 	return func(r *pb.CreateJobRequest) {
 		r.Job.Retry = &pb.RetryPolicy{MaxAttempts: attempts, InitialBackoff: durationpb.New(backoff)}
 	}
 }
 
-// RunTimeout fails an attempt that takes longer.
+// RunTimeout fails any attempt that takes longer than the timeout.
 func RunTimeout(timeout time.Duration) Option {
 	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationpb.New(timeout) }
 }
 
-// RequestID makes all creates with this id register one job, also when several processes make them.
+// RequestID makes the create idempotent: all calls with this id register one job, even from several processes.
 func RequestID(id string) Option { return func(r *pb.CreateJobRequest) { r.RequestId = &id } }
 
-// Create registers a job, which runs now unless an option gives it a schedule. A []byte or string payload travels as
-// it is, and any other as JSON.
+// Create registers a job, which runs immediately unless an option gives it a schedule. A []byte or string payload is
+// sent unchanged, and any other payload is encoded as JSON.
 func (c *Client) Create(ctx context.Context, handler string, payload any, options ...Option) (*pb.Job, error) {
 	request, err := createRequest(handler, payload, append([]Option{After(0)}, options...))
 	if err != nil {
 		return nil, err
 	}
-	answer, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
-	return answer.GetJob(), err
+	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
+	return response.GetJob(), err
 }
 
 // A Step is one job of a workflow.
@@ -82,13 +82,14 @@ type Step struct {
 	Name    string
 	Handler string
 	Payload any
-	// DependsOn names the steps that must succeed first. A step without any runs now, or on the schedule in Options.
+	// DependsOn names the steps that must succeed first. If it is empty, the step runs immediately, or on the schedule
+	// in Options.
 	DependsOn []string
 	Options   []Option
 }
 
-// CreateWorkflow registers all steps or none. The answer has their job ids in the same order. A [RequestID] among the
-// options of any step counts for the whole workflow.
+// CreateWorkflow registers the steps atomically. The response lists their job ids in the same order. A [RequestID] in
+// the options of any step applies to the whole workflow.
 func (c *Client) CreateWorkflow(ctx context.Context, steps ...Step) (*pb.CreateWorkflowResponse, error) {
 	request := &pb.CreateWorkflowRequest{}
 	for _, step := range steps {
@@ -110,17 +111,17 @@ func (c *Client) CreateWorkflow(ctx context.Context, steps ...Step) (*pb.CreateW
 
 // Get returns a job.
 func (c *Client) Get(ctx context.Context, jobID uint64) (*pb.Job, error) {
-	answer, err := pb.NewJobServiceClient(c).GetJob(ctx, &pb.GetJobRequest{Key: &pb.GetJobRequest_Id{Id: jobID}})
-	return answer.GetJob(), err
+	response, err := pb.NewJobServiceClient(c).GetJob(ctx, &pb.GetJobRequest{Key: &pb.GetJobRequest_Id{Id: jobID}})
+	return response.GetJob(), err
 }
 
-// Cancel ends a job. It fails with [ErrJobRunning] while a handler runs it.
+// Cancel cancels a job. It fails with [ErrJobRunning] while the job's handler is running.
 func (c *Client) Cancel(ctx context.Context, jobID uint64) (*pb.Job, error) {
-	answer, err := pb.NewJobServiceClient(c).CancelJob(ctx, &pb.CancelJobRequest{Id: jobID})
-	return answer.GetJob(), err
+	response, err := pb.NewJobServiceClient(c).CancelJob(ctx, &pb.CancelJobRequest{Id: jobID})
+	return response.GetJob(), err
 }
 
-// Jobs yields the jobs that match the filter, through all pages. An error ends the sequence.
+// Jobs yields the jobs that match the filter, and fetches further pages as needed. An error ends the sequence.
 func (c *Client) Jobs(ctx context.Context, filter *pb.JobFilter) iter.Seq2[*pb.Job, error] {
 	return func(yield func(*pb.Job, error) bool) {
 		request := &pb.ListJobsRequest{Filter: filter}
@@ -142,36 +143,36 @@ func (c *Client) Jobs(ctx context.Context, filter *pb.JobFilter) iter.Seq2[*pb.J
 	}
 }
 
-// WaitResult waits until a job has succeeded, through all its retries, and returns its handler's result. A recurring
-// job gives the result of its newest execution. The error is [ErrJobFailed] if no result will come.
+// WaitResult waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring
+// job, it returns the result of the newest execution. The error is [ErrJobFailed] if the job cannot succeed any more.
 func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (result T, err error) {
 	began := time.Now()
 	pause := func() { sleep(ctx, min(max(time.Since(began)/5, 10*time.Millisecond), time.Second)) }
-	// A node that is cut off would show an old state for ever.
+	// Without linearizable reads, a partitioned node would return stale state forever.
 	read := &pb.ReadOptions{Linearizable: true}
 	var executionID uint64
 	for executionID == 0 {
 		request := &pb.GetJobRequest{Key: &pb.GetJobRequest_Id{Id: jobID}, Read: read}
-		answer, err := pb.NewJobServiceClient(client).GetJob(ctx, request)
+		response, err := pb.NewJobServiceClient(client).GetJob(ctx, request)
 		if err != nil {
 			return result, err
 		}
-		if executionID = answer.Job.LastExecutionId; executionID == 0 {
-			switch answer.Job.State {
+		if executionID = response.Job.LastExecutionId; executionID == 0 {
+			switch response.Job.State {
 			case pb.JobState_JOB_STATE_CANCELLED, pb.JobState_JOB_STATE_COMPLETED, pb.JobState_JOB_STATE_UPSTREAM_FAILED:
-				if !answer.Job.AwaitsReplay {
-					return result, jobFailed("job %d is %s and has not run", jobID, answer.Job.State)
+				if !response.Job.AwaitsReplay {
+					return result, jobFailed("job %d is %s and has not run", jobID, response.Job.State)
 				}
 			}
 			pause()
 		}
 	}
 	for {
-		answer, err := pb.NewExecutionServiceClient(client).GetExecution(ctx, &pb.GetExecutionRequest{Id: executionID, Read: read})
+		response, err := pb.NewExecutionServiceClient(client).GetExecution(ctx, &pb.GetExecutionRequest{Id: executionID, Read: read})
 		if err != nil {
 			return result, err
 		}
-		switch execution := answer.Execution; {
+		switch execution := response.Execution; {
 		case execution.State == pb.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 			return resultOf[T](ctx, client, executionID)
 		case execution.ReplayedAs != 0:
@@ -188,11 +189,11 @@ func WaitResult[T any](ctx context.Context, client *Client, jobID uint64) (resul
 
 func resultOf[T any](ctx context.Context, client *Client, executionID uint64) (result T, err error) {
 	request := &pb.GetResultRequest{ExecutionId: executionID, Read: &pb.ReadOptions{Linearizable: true}}
-	answer, err := pb.NewExecutionServiceClient(client).GetResult(ctx, request)
+	response, err := pb.NewExecutionServiceClient(client).GetResult(ctx, request)
 	if err != nil {
 		return result, err
 	}
-	return decode[T](answer.Result)
+	return decode[T](response.Result)
 }
 
 func createRequest(handler string, payload any, options []Option) (*pb.CreateJobRequest, error) {

@@ -13,7 +13,8 @@ import (
 
 const (
 	progressInterval = time.Second
-	// A batch that a cancel has overtaken arrives within this time, or never.
+	// A cancel can arrive before its lease, on another stream. The worker remembers it for this long, after which the
+	// LeaseBatch can no longer arrive.
 	declinedFor         = 5 * time.Minute
 	unknownHandlerDelay = 5 * time.Second
 )
@@ -22,20 +23,23 @@ const (
 type leases struct {
 	byID    map[uint64]*lease
 	batches map[uint64]*batch
-	// waiting is empty, unless the session waits for a renewal or more has arrived than was asked for.
+	// waiting lists the leases whose handlers have not started. It is empty unless the session awaits a renewal, or
+	// more executions have arrived than there are free slots.
 	waiting []*lease
-	// running counts the handlers that have not returned, also those whose lease is over.
+	// running counts the handlers that have not returned, including those whose lease has ended.
 	running int
-	// declined holds the leases that a cancel has overtaken, each with the uptime of that cancel.
+	// declined holds the leases that were cancelled before their handlers started, each with the uptime of the cancel.
 	declined map[leaseKey]time.Duration
 }
 
 type leaseKey struct{ token, id uint64 }
 
-// batch keeps a token in the heartbeats while any of its executions is held.
+// batch tracks the executions that were leased under one fencing token. Heartbeats list the token while held, the
+// number of its executions in leases.byID, is above zero.
 type batch struct {
 	held int
-	// The executions that were given back, and the stream that carried the news.
+	// released lists the executions that the worker has returned to the cluster without running them. releasedOver is
+	// the stream on which the Release message was sent, or nil if it has yet to be sent.
 	released     []uint64
 	releasedOver *stream
 }
@@ -43,14 +47,14 @@ type batch struct {
 type lease struct {
 	*Execution
 	payload []byte
-	// deadline is zero without a run timeout.
+	// deadline is the end of the run timeout, or zero if the job has none.
 	deadline time.Time
-	// began and stop are set when the handler begins.
+	// began and stop are set when the handler starts.
 	began time.Time
 	stop  context.CancelCauseFunc
-	// ended: the outcome is reported, or no longer counts.
+	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
 	ended bool
-	// startedOver is the stream that carried Started.
+	// startedOver is the stream on which the Started message was sent, or nil if it has yet to be sent.
 	startedOver  *stream
 	sentProgress *pb.ProgressReport
 	progressDue  time.Duration
@@ -107,10 +111,10 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 	s.startWaiting()
 }
 
-// column reads a column that is empty if all its values are the usual one.
-func column[T any](values []T, i int, usual T) T {
+// column returns item i of a repeated field of a LeaseBatch. The node omits the field if all items equal the default.
+func column[T any](values []T, i int, fallback T) T {
 	if len(values) == 0 {
-		return usual
+		return fallback
 	}
 	return values[i]
 }
@@ -143,7 +147,7 @@ func (s *session) start(l *lease) {
 	s.running++
 	go func() {
 		var result []byte
-		// runtime.Goexit leaves this error in place.
+		// This error is reported if the handler calls runtime.Goexit, and so never returns.
 		err := errors.New("the handler has ended its goroutine")
 		defer func() {
 			s.change(func() { s.running--; s.finish(l, result, err); s.startWaiting() })
@@ -162,7 +166,7 @@ func (s *session) start(l *lease) {
 	}()
 }
 
-// finish reports the outcome, unless the lease has ended before.
+// finish adds an attempt's outcome to the ack buffer, unless the lease has already ended.
 func (s *session) finish(l *lease, result []byte, err error) {
 	if l.ended {
 		return
@@ -183,7 +187,7 @@ func (s *session) finish(l *lease, result []byte, err error) {
 	s.unsent = append(s.unsent, outcome)
 }
 
-// abandon ends a lease without a report, and returns whether it was still open.
+// abandon ends a lease and stops its handler, without reporting an outcome. It returns false if the lease had ended.
 func (s *session) abandon(l *lease, cause error) bool {
 	if l.ended {
 		return false
@@ -196,7 +200,7 @@ func (s *session) abandon(l *lease, cause error) bool {
 	return true
 }
 
-// dropLeases abandons all leases, and returns whether there were any. Outcomes are still reported.
+// dropLeases abandons all open leases, and returns whether there were any. Outcomes in the ack buffer are still sent.
 func (s *session) dropLeases(cause error) (dropped bool) {
 	for _, l := range s.byID {
 		dropped = s.abandon(l, cause) || dropped
@@ -217,7 +221,7 @@ func (s *session) release(token, id uint64) {
 	batch.released, batch.releasedOver = append(batch.released, id), nil
 }
 
-// sendReleases gives executions back, and forgets the batches that have nothing left.
+// sendReleases sends the pending Release messages, and forgets the batches that hold no more executions.
 func (s *session) sendReleases() {
 	var released []*pb.LeasedExecutions
 	stream := s.nextStream(new(int))
@@ -235,8 +239,9 @@ func (s *session) sendReleases() {
 	}
 }
 
-// forgetToldOver has Started and Release sent again, since they have no answer that would prove their arrival.
-func (s *session) forgetToldOver(st *stream) {
+// resendUnconfirmable causes the Started and Release messages that were sent on a closed stream to be sent again. Nodes
+// do not confirm these messages, so they may have been lost.
+func (s *session) resendUnconfirmable(st *stream) {
 	for _, l := range s.byID {
 		if l.startedOver == st {
 			l.startedOver = nil
@@ -273,16 +278,17 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 		s.abandon(l, ErrLeaseLost)
 	}
 	if message.Question != 0 {
-		answer := &pb.CancelAnswer{Question: message.Question, Begun: begun}
-		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_CancelAnswer{CancelAnswer: answer}})
+		response := &pb.CancelAnswer{Question: message.Question, Begun: begun}
+		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_CancelAnswer{CancelAnswer: response}})
 	}
 }
 
-// checkLeases looks after the running handlers: their timeouts, their progress, and Started.
+// checkLeases enforces the run timeouts of running handlers, queues their progress reports, and sends Started for those
+// that have run long enough.
 func (s *session) checkLeases(now time.Duration) {
 	maps.DeleteFunc(s.declined, func(_ leaseKey, at time.Duration) bool { return now-at > declinedFor })
 	stream := s.nextStream(new(int))
-	// Handlers that began within the same 10 ms share a message, and its time.
+	// Handlers that started within the same 10 ms are reported in one message, with one start time.
 	started := map[int64][]*pb.LeasedExecutions{}
 	for _, l := range s.byID {
 		if l.stop == nil || l.ended {
@@ -303,7 +309,7 @@ func (s *session) checkLeases(now time.Duration) {
 		}
 	}
 	for beganMs, all := range started {
-		for some := range slices.Chunk(all, mostReports) {
+		for some := range slices.Chunk(all, maxReports) {
 			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Started{Started: &pb.Started{Leases: some, StartedMs: beganMs}}})
 		}
 	}

@@ -10,43 +10,46 @@ import (
 )
 
 const (
-	// Timeouts are checked so often.
+	// The interval at which timeouts are checked.
 	tickInterval = 50 * time.Millisecond
-	// Outcomes and credit gather for so long, which keeps a stream below the nodes' limit of 4,000 messages a second.
+	// Outcomes and credit are batched for this long, which keeps a stream below the nodes' limit of 4,000 messages per
+	// second.
 	flushInterval = 2 * time.Millisecond
-	// Stopped handlers get so long to clean up, and a Goodbye so long to arrive.
-	lastMoments = 2 * time.Second
+	// During shutdown, stopped handlers have this long to clean up, and the Goodbye message has this long to arrive.
+	shutdownStepTimeout = 2 * time.Second
 )
 
-// session is a worker's side of docs/worker-protocol.md. It outlives the cluster's sessions: id changes with each.
+// session implements the worker's side of docs/worker-protocol.md. One value lasts for the whole of [Worker.Run]: if
+// the cluster ends the session, the worker opens a new one and id changes.
 //
-// The goroutines of streams and handlers change it under mu. Only serve sends what their changes call for.
+// The goroutines of streams and handlers update the fields while holding mu. The goroutine that runs serve then sends
+// the resulting reports, releases and credit.
 type session struct {
 	Worker
 	client *Client
-	// base has the values of Run's context, but outlasts it.
+	// base has the values of Run's context, but is not cancelled with it.
 	base    context.Context
 	changed chan struct{}
-	// opening is held by the stream that asks for a new session, so that all streams share one.
+	// opening is held by the stream that requests a new session, so that all streams join the same session.
 	opening sync.Mutex
 
 	mu      sync.Mutex
 	id      uint64
 	cluster string
-	// The durations of the last Welcome.
+	// The durations from the latest Welcome message.
 	ttl, heartbeatInterval, startedAfter time.Duration
-	// Handlers may run until this uptime.
+	// validUntil is the uptime at which the session expires, unless it is renewed. Handlers must stop before then.
 	validUntil time.Duration
 	streams    []*stream
-	// Heartbeats and reports take turns among the streams, each on their own.
-	heartbeatTurn, reportTurn int
-	lastHeartbeat             heartbeat
-	renewed                   uint64
-	draining, closed          bool
-	refusal                   error
+	// Heartbeats and reports are spread over the streams round-robin, each with a separate cursor.
+	heartbeatCursor, reportCursor int
+	lastHeartbeat                 heartbeat
+	renewed                       uint64
+	draining, closed              bool
+	refusal                       error
 
 	leases
-	outbox
+	ackBuffer
 }
 
 type heartbeat struct {
@@ -80,7 +83,7 @@ func (s *session) serve(ctx context.Context) error {
 	return refusal
 }
 
-// drain ends the session in order: handlers, then their reports, then the streams.
+// drain shuts down gracefully: it waits for the handlers, then for their reports, and then closes the streams.
 func (s *session) drain() {
 	wait := func(limit time.Duration, done func() bool) {
 		ctx, cancel := context.WithTimeout(s.base, limit)
@@ -91,21 +94,21 @@ func (s *session) drain() {
 	s.locked(func() { s.draining, ttl = true, s.ttl })
 	wait(s.Grace, func() bool { return s.running == 0 })
 	s.locked(func() { s.dropLeases(ErrShutdown) })
-	wait(lastMoments, func() bool { return s.running == 0 })
+	wait(shutdownStepTimeout, func() bool { return s.running == 0 })
 	wait(ttl, s.allConfirmed)
 	s.locked(func() {
 		s.closed = true
-		if stream := s.nextStream(&s.reportTurn); stream != nil {
+		if stream := s.nextStream(&s.reportCursor); stream != nil {
 			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: &pb.Goodbye{}}})
 		}
 		for _, stream := range s.streams {
 			stream.closeSend()
 		}
 	})
-	wait(lastMoments, func() bool { return len(s.streams) == 0 })
+	wait(shutdownStepTimeout, func() bool { return len(s.streams) == 0 })
 }
 
-// workUntil keeps the session going until ctx ends or done is true.
+// workUntil runs the session's loop until ctx ends or done returns true.
 func (s *session) workUntil(ctx context.Context, done func() bool) {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
@@ -132,7 +135,7 @@ func (s *session) locked(action func()) {
 	action()
 }
 
-// change runs the action under the lock, and asks for a flush.
+// change runs the action under the lock, and wakes the session's loop to flush.
 func (s *session) change(action func()) {
 	s.locked(action)
 	select {
@@ -141,7 +144,8 @@ func (s *session) change(action func()) {
 	}
 }
 
-// valid leaves a margin of two ticks, so that handlers stop before the cluster gives their work to others.
+// valid reports whether handlers may run. It keeps a margin of two tick intervals before the session expires, so that
+// handlers stop before the cluster leases their executions to another worker.
 func (s *session) valid() bool { return uptime()+2*tickInterval < s.validUntil }
 
 func (s *session) tick() {
@@ -157,14 +161,14 @@ func (s *session) tick() {
 				stream.drop()
 			}
 		}
-		s.takeBackReports(stream, now-confirmTimeout)
+		s.requeueReports(stream, now-confirmTimeout)
 	}
 	interval := s.heartbeatInterval
 	if s.renewed < s.lastHeartbeat.sequence {
 		interval /= 2
 	}
 	if now-s.lastHeartbeat.sent >= interval {
-		if stream := s.nextStream(&s.heartbeatTurn); stream != nil {
+		if stream := s.nextStream(&s.heartbeatCursor); stream != nil {
 			s.sendHeartbeat(stream)
 		}
 	}
@@ -178,11 +182,11 @@ func (s *session) flush() {
 	s.sendCredit()
 }
 
-// nextStream returns the usable streams in turn, or nil.
-func (s *session) nextStream(turn *int) *stream {
+// nextStream advances a round-robin cursor and returns the next usable stream, or nil if there is none.
+func (s *session) nextStream(cursor *int) *stream {
 	for range s.streams {
-		if *turn = (*turn + 1) % len(s.streams); s.streams[*turn].usable() {
-			return s.streams[*turn]
+		if *cursor = (*cursor + 1) % len(s.streams); s.streams[*cursor].usable() {
+			return s.streams[*cursor]
 		}
 	}
 	return nil
@@ -203,11 +207,12 @@ func (s *session) onRenewed(stream *stream, sequence uint64) {
 	if i >= 0 {
 		s.validUntil = max(s.validUntil, stream.heartbeats[i].sent+s.ttl)
 		s.renewed = max(s.renewed, sequence)
-		stream.heartbeats, stream.proven = stream.heartbeats[i+1:], true
+		stream.heartbeats, stream.renewed = stream.heartbeats[i+1:], true
 	}
 }
 
-// sendCredit asks for one execution for each free slot, so that none waits here while another worker is idle.
+// sendCredit requests one execution for each free slot and no more, so that no execution waits in this worker while
+// another worker is idle.
 func (s *session) sendCredit() {
 	free := s.Concurrency - s.running - len(s.waiting)
 	var usable []*stream

@@ -14,25 +14,27 @@ import (
 	pb "raftsched/raftschedv1"
 )
 
-// A node that leaves so many messages unread has stopped reading.
-const mostQueued = 4096
+// If this many messages are queued for a node, it is assumed to have stopped reading, and its stream is dropped.
+const maxQueued = 4096
 
-var errSilent = errors.New("the node does not answer")
+var errUnresponsive = errors.New("the node does not respond")
 
 // stream is a worker's connection to one node. The session's lock guards it.
 type stream struct {
 	queued chan *pb.WorkerMessage
 	cancel context.CancelCauseFunc
-	// proven: the node has renewed the session, so it reaches a quorum. closing: nothing more may be sent.
-	proven, closing bool
-	// Credit, in totals since the stream began.
+	// renewed means that the node has renewed the session, which shows that it can reach a quorum. closing means that
+	// nothing more may be sent.
+	renewed, closing bool
+	// Credit, as running totals since the stream opened: the executions that the worker is willing to take (granted),
+	// the total that it last sent to the node (announced), and the executions that have arrived (received).
 	granted, announced, received int
-	// The heartbeats and reports without an answer.
+	// The heartbeats and reports that the node has not confirmed yet.
 	heartbeats  []heartbeat
 	unconfirmed map[uint64]sentReports
 }
 
-func (st *stream) usable() bool { return st.proven && !st.closing }
+func (st *stream) usable() bool { return st.renewed && !st.closing }
 
 func (st *stream) credit() int { return st.granted - st.received }
 
@@ -47,7 +49,7 @@ func (st *stream) send(message *pb.WorkerMessage) {
 	}
 }
 
-// closeSend ends the worker's side after the queued messages. The node's last answers still arrive.
+// closeSend half-closes the stream after the queued messages. The node's remaining responses still arrive.
 func (st *stream) closeSend() {
 	if !st.closing {
 		st.closing = true
@@ -56,18 +58,19 @@ func (st *stream) closeSend() {
 }
 
 func (st *stream) drop() {
-	st.cancel(errSilent)
+	st.cancel(errUnresponsive)
 	st.closeSend()
 }
 
-// stayConnected keeps a stream to the node until ctx ends. A refusal ends only a worker that never had a session: any
-// other waits for a new token.
+// stayConnected keeps a stream to the node open until ctx ends. If the node rejects a worker that has never had a
+// session, Run returns the error. A worker that has had a session keeps retrying, because its token may be replaced.
 func (s *session) stayConnected(ctx context.Context, address string) {
 	pause, reported := firstPause, false
 	for ctx.Err() == nil {
 		began := time.Now()
 		joined, err := s.connect(ctx, address)
-		// A node that is going away welcomes and dismisses at once.
+		// The backoff is reset only after a stream that lasted, because a node that is shutting down accepts a stream
+		// and then closes it immediately.
 		if joined && time.Since(began) > longestPause {
 			pause, reported = firstPause, false
 		}
@@ -76,7 +79,7 @@ func (s *session) stayConnected(ctx context.Context, address string) {
 		s.change(func() {
 			closed, first = s.closed, s.lastHeartbeat.sequence == 0
 			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid() {
-				s.lose("another cluster has taken the place of the session's")
+				s.lose("the nodes now belong to a different cluster")
 			}
 		})
 		refusals := []codes.Code{codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied}
@@ -94,7 +97,8 @@ func (s *session) stayConnected(ctx context.Context, address string) {
 	}
 }
 
-// connect serves one stream to its end. Each stream has a new connection, since the last may have gone silent.
+// connect opens one stream and serves it until it ends. Each stream gets a new connection, because the previous
+// connection may be dead.
 func (s *session) connect(ctx context.Context, address string) (joined bool, err error) {
 	channel, err := s.client.config.dial(address)
 	if err != nil {
@@ -114,8 +118,8 @@ func (s *session) connect(ctx context.Context, address string) (joined bool, err
 	if err != nil {
 		return false, err
 	}
-	st := &stream{queued: make(chan *pb.WorkerMessage, mostQueued), cancel: cancel, unconfirmed: map[uint64]sentReports{}}
-	// The reason for a failed write arrives through Recv.
+	st := &stream{queued: make(chan *pb.WorkerMessage, maxQueued), cancel: cancel, unconfirmed: map[uint64]sentReports{}}
+	// The writer ignores errors, because Recv returns the reason for a failed Send.
 	go func() {
 		for message := range st.queued {
 			if call.Send(message) != nil {
@@ -137,7 +141,7 @@ func (s *session) connect(ctx context.Context, address string) (joined bool, err
 	}
 }
 
-// join says Hello, and adds the stream to the session if the node welcomes it.
+// join sends Hello, and adds the stream to the session if the node responds with Welcome.
 func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined bool, err error) {
 	s.opening.Lock()
 	letOthersJoin := sync.OnceFunc(s.opening.Unlock)
@@ -153,14 +157,14 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	if hello.Session != 0 {
 		letOthersJoin()
 	}
-	defer time.AfterFunc(connectTimeout, func() { st.cancel(errSilent) }).Stop()
-	answer, err := call.Recv()
+	defer time.AfterFunc(connectTimeout, func() { st.cancel(errUnresponsive) }).Stop()
+	response, err := call.Recv()
 	s.change(func() {
-		welcome := answer.GetWelcome()
+		welcome := response.GetWelcome()
 		switch {
 		case s.id != hello.Session || s.closed:
-		case answer.GetSessionLost() != nil:
-			s.lose(answer.GetSessionLost().Reason)
+		case response.GetSessionLost() != nil:
+			s.lose(response.GetSessionLost().Reason)
 		case welcome != nil:
 			if s.id == 0 {
 				s.Logger.Info("the worker has a session", "name", s.Name, "queues", s.Queues)
@@ -177,13 +181,13 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	return joined, err
 }
 
-// leave removes a stream that has ended. Its messages may be lost, so others will repeat them.
+// leave removes a stream that has ended. Its messages may have been lost, so they are sent again on other streams.
 func (s *session) leave(st *stream) {
 	st.closeSend()
 	if i := slices.Index(s.streams, st); i >= 0 {
 		s.streams = slices.Delete(s.streams, i, i+1)
-		s.takeBackReports(st, uptime())
-		s.forgetToldOver(st)
+		s.requeueReports(st, uptime())
+		s.resendUnconfirmable(st)
 	}
 }
 

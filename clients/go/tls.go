@@ -12,11 +12,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// tlsFiles holds the paths that the environment names.
-type tlsFiles struct{ authority, certificate, key string }
+// tlsFiles holds the paths from the RAFTSCHED_TLS_* environment variables.
+type tlsFiles struct{ ca, certificate, key string }
 
-// renewingTLS reads the files for each connection, so renewed ones need no restart.
-type renewingTLS struct {
+// reloadingTLS reads the TLS files for each connection, so that certificates can be rotated without a restart.
+type reloadingTLS struct {
 	credentials.TransportCredentials
 	files tlsFiles
 }
@@ -30,32 +30,32 @@ func newSecurity(given *tls.Config) (credentials.TransportCredentials, error) {
 		return insecure.NewCredentials(), nil
 	}
 	first, err := files.read()
-	return renewingTLS{first, files}, err
+	return reloadingTLS{first, files}, err
 }
 
-// ClientHandshake fails while the files are half replaced, and gRPC then connects again.
-func (r renewingTLS) ClientHandshake(ctx context.Context, host string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+// ClientHandshake fails while only some of the files have been replaced. gRPC then reconnects.
+func (r reloadingTLS) ClientHandshake(ctx context.Context, host string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	current, err := r.files.read()
 	if err != nil {
-		// An error with a gRPC status would end the call.
+		// The gRPC status is stripped from the error, because it would fail the call instead of causing a reconnect.
 		return nil, nil, errors.New(err.Error())
 	}
 	return current.ClientHandshake(ctx, host, raw)
 }
 
-func (r renewingTLS) Clone() credentials.TransportCredentials {
-	return renewingTLS{r.TransportCredentials.Clone(), r.files}
+func (r reloadingTLS) Clone() credentials.TransportCredentials {
+	return reloadingTLS{r.TransportCredentials.Clone(), r.files}
 }
 
 func (f tlsFiles) read() (credentials.TransportCredentials, error) {
 	config := &tls.Config{}
-	if f.authority != "" {
-		authority, err := readNamedFile("RAFTSCHED_TLS_AUTHORITY", f.authority)
+	if f.ca != "" {
+		ca, err := readNamedFile("RAFTSCHED_TLS_AUTHORITY", f.ca)
 		if err != nil {
 			return nil, err
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(authority) {
-			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%s holds no PEM certificate", f.authority)
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(ca) {
+			return nil, invalid("RAFTSCHED_TLS_AUTHORITY", "%s holds no PEM certificate", f.ca)
 		}
 	}
 	if f.certificate != "" || f.key != "" {
@@ -69,7 +69,7 @@ func (f tlsFiles) read() (credentials.TransportCredentials, error) {
 		}
 		pair, err := tls.X509KeyPair(certificate, key)
 		if err != nil {
-			return nil, invalid("RAFTSCHED_TLS_CERTIFICATE", "must be a PEM file that fits RAFTSCHED_TLS_KEY: %v", err)
+			return nil, invalid("RAFTSCHED_TLS_CERTIFICATE", "must be a PEM file that matches RAFTSCHED_TLS_KEY: %v", err)
 		}
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}

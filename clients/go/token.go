@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// tokenSource gives the token of the configuration or the environment, and follows RAFTSCHED_TOKEN_FILE.
+// tokenSource supplies the token from the configuration or the environment, and reloads RAFTSCHED_TOKEN_FILE.
 type tokenSource struct {
 	path string
 
@@ -23,12 +23,13 @@ func newTokenSource(given string) (source *tokenSource, err error) {
 		source.path = path
 		source.token, err = readToken(path)
 	} else if !isToken(source.token) {
-		err = invalid("Token", "must be ASCII characters without blanks")
+		err = invalid("Token", "must be ASCII characters without spaces")
 	}
 	return source, err
 }
 
-// get reads the file at most once a second. The last token serves while the file is being replaced.
+// get returns the token, and reads its file at most once per second. It keeps the previous token if the file is
+// unreadable or invalid, as it may be while it is being replaced.
 func (s *tokenSource) get() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

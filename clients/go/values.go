@@ -7,8 +7,8 @@ import (
 
 const maxResultBytes = 64 << 10
 
-// encode returns the bytes and content type of a payload or result: []byte as it is, a string as text, nil and
-// struct{} as nothing, and any other value as JSON.
+// encode returns the bytes and content type of a payload or result. A []byte is unchanged, a string is text, nil and
+// struct{} are empty, and any other value is JSON.
 func encode(value any) (encoded []byte, contentType string, err error) {
 	switch value := value.(type) {
 	case nil, struct{}:
@@ -22,7 +22,7 @@ func encode(value any) (encoded []byte, contentType string, err error) {
 	return encoded, "application/json", err
 }
 
-// decode reverses encode. No bytes give the zero value.
+// decode reverses encode. Empty input decodes to the zero value.
 func decode[T any](encoded []byte) (value T, err error) {
 	switch target := any(&value).(type) {
 	case *struct{}:
@@ -38,7 +38,7 @@ func decode[T any](encoded []byte) (value T, err error) {
 	return value, err
 }
 
-// encodeResult returns a permanent error for a result that the cluster cannot keep.
+// encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
 func encodeResult(value any) ([]byte, error) {
 	encoded, _, err := encode(value)
 	if err != nil {

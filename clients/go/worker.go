@@ -17,13 +17,13 @@ type Worker struct {
 	Config Config
 	// Queues lists the queues to take executions from. Default: "default".
 	Queues []string
-	// Concurrency is the most handlers that run at once. Default: 100.
+	// Concurrency is the maximum number of handlers that run at once. Default: 100.
 	Concurrency int
 	// Name appears in the cluster's status and in attempts. Default: the host name and process id.
 	Name string
 	// Grace is the time that handlers get to finish when the worker stops. Default: 30 s.
 	Grace time.Duration
-	// Logger gets failed attempts and lost connections. Default: [slog.Default].
+	// Logger logs failed attempts and lost connections. Default: [slog.Default].
 	Logger *slog.Logger
 
 	handlers map[string]handler
@@ -31,14 +31,14 @@ type Worker struct {
 
 type handler func(ctx context.Context, e *Execution, payload []byte) ([]byte, error)
 
-// Handle registers the function for jobs with this handler name. Each call of it runs in a goroutine of its own.
+// Handle registers the function for jobs with this handler name. Each call of the function runs in its own goroutine.
 //
-// In and Out travel as JSON, except []byte and string, which travel as they are, and struct{}, which stands for
-// nothing. A payload that does not fit In fails for good. An error or a panic fails the attempt, and the job's retry
-// policy decides on the next; see also [Permanent], [RetryAfter] and [Snooze]. The function should return soon after
-// its context ends.
+// In and Out are encoded as JSON, except that []byte and string are passed unchanged, and struct{} means no data. If
+// the payload cannot be decoded into In, the execution fails permanently. An error or a panic fails the attempt, and
+// the job's retry policy decides whether to retry; see also [Permanent], [RetryAfter] and [Snooze]. The function should
+// return soon after its context ends.
 //
-// Handle panics if the name has a function already.
+// Handle panics if the name is already registered.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
 	if w.handlers[name] != nil {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered twice", name))
@@ -64,10 +64,10 @@ func Handle[In, Out any](w *Worker, name string, function func(context.Context, 
 	}
 }
 
-// Run serves until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.
+// Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.
 //
-// Run outlasts nodes that are down. It returns an [*Error] for a wrong setting, and if the cluster refuses the
-// worker's first session.
+// Run keeps reconnecting while nodes are down. It returns an [*Error] if a setting is invalid, or if the cluster
+// rejects the worker's first session.
 func (w *Worker) Run(ctx context.Context) error {
 	switch {
 	case len(w.handlers) == 0:

@@ -1,1 +1,1 @@
-"""One suite for the SDKs of all languages. Each SDK runs the same small program, described in `programs/`."""
+"""The conformance suite for the SDKs of all languages. Each SDK runs the same small program; see `programs/`."""

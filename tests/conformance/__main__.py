@@ -1,6 +1,6 @@
-"""Workers of all languages share one queue while nodes and workers are killed: `python -m tests.conformance`.
-
-The exit code is 0 only if every accepted job has succeeded, and all attempts that claimed a key saw one result.
+"""A fault-injection run with workers of all languages on one queue: `python -m tests.conformance`.
+Nodes and workers are killed at random. The exit code is 0 only if every accepted job has succeeded, and all attempts
+that claimed the same dedup key saw the same result.
 """
 
 import argparse
@@ -31,7 +31,7 @@ class Trial:
         self.cluster = cluster
         self.seed = seed
         self.faults: collections.Counter[str] = collections.Counter()
-        # The key that each accepted job names; empty for its idempotency key.
+        # The dedup key of each accepted job, by job id. An empty key means the job's idempotency key.
         self.keys: dict[int, str] = {}
         variables = {"RAFTSCHED_NODES": " ".join(cluster.addresses.values())}
         for language in builds.LANGUAGES:
@@ -39,7 +39,10 @@ class Trial:
             cluster.workers[language] = Process(language, command, log, variables)
 
     async def create_jobs(self, client: Client, until_s: float) -> None:
-        """Half of the jobs share a key with two others. The rest need three attempts, which meet by the default key."""
+        """Creates jobs until the deadline.
+        Half of the jobs share a dedup key with two other jobs. The rest fail twice, so their three attempts share the
+        default key.
+        """
         draw = random.Random(self.seed)
         for step in itertools.takewhile(lambda _: time.monotonic() < until_s, itertools.count()):
             keys = [f"shared-{step}", ""] * (JOBS_PER_STEP // 2)
@@ -50,7 +53,10 @@ class Trial:
             await asyncio.sleep(STEP_S)
 
     def cause_faults(self, until_s: float) -> None:
-        """Kills the leader, another node and each worker, in rounds. The pauses are part of the faults."""
+        """Kills and restarts the leader, a follower and each worker, in rounds.
+
+        The sleeps randomize the faults' timing.
+        """
         draw = random.Random(self.seed)
         while time.monotonic() < until_s:
             for victim in draw.sample(["leader", "follower", *builds.LANGUAGES], 5):
@@ -66,7 +72,7 @@ class Trial:
                 self.cluster.wait_serving()
 
     async def run(self, minutes: float) -> list[str]:
-        """The broken promises."""
+        """Runs the trial, and returns a description of each guarantee that was violated."""
         for worker in self.cluster.workers.values():
             worker.start()
         until_s = time.monotonic() + minutes * 60
@@ -88,8 +94,9 @@ class Trial:
         return problems + self.judge_keys(results)
 
     def judge_keys(self, results: dict[int, str]) -> list[str]:
+        """Returns the violations of deduplication in the workers' logs, and prints a summary of the trial."""
         seen: dict[str, set[str]] = collections.defaultdict(set)
-        # The kind of key, the language that completed it, and the language that read it.
+        # Counts reads by the kind of key, the language that completed the key, and the language that read it.
         handovers: collections.Counter[tuple[str, str, str]] = collections.Counter()
         effects = 0
         for language, worker in self.cluster.workers.items():
@@ -97,7 +104,8 @@ class Trial:
                 effects += word == "effect"
                 if word == "saw":
                     key, result = rest
-                    # Jobs that do not share a key are known by their id, whatever form a language gave the key.
+                    # A default key is reduced to its job id, so that a language that formats the rest differently is
+                    # detected.
                     seen[key.partition("@")[0]].add(result)
                     handovers["default" if "@" in key else "shared", result.partition("/")[0], language] += 1
         problems = [

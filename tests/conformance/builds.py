@@ -1,6 +1,5 @@
-"""Installs each SDK from a copy of the clone into an outside project, with the commands of its README.
-
-A build lies in the virtual environment until its sources change, and test processes that run side by side share it.
+"""Installs each SDK from a copy of the repository into a separate project, with the commands in its README.
+Builds are cached in the virtual environment until their sources change, and parallel test processes share them.
 """
 
 import fcntl
@@ -37,7 +36,7 @@ _CHEAP_BUILDS = {
 
 
 def shell(script: str, directory: Path, **environment: str) -> str:
-    """The script's output. Raises AssertionError."""
+    """Runs a bash script and returns its output. Raises AssertionError if the script fails."""
     environment = {**os.environ, **_CHEAP_BUILDS, **environment}
     done = subprocess.run(["bash", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
@@ -45,12 +44,12 @@ def shell(script: str, directory: Path, **environment: str) -> str:
 
 
 def readme_commands(language: str) -> list[str]:
-    """The commands of the quick start. The last one runs the program."""
+    """Returns the commands of the README's quick start. The last command runs the program."""
     return code_blocks(ROOT / "clients" / language / "README.md", "sh")[0].splitlines()
 
 
 def command(language: str) -> list[str]:
-    """Starts the suite's program, and builds it first if need be."""
+    """Returns the command that starts the suite's program in a language, and builds the program if necessary."""
     if language == "python":
         return [sys.executable, str(PROGRAMS / "main.py")]
     if language == "go":
@@ -59,7 +58,7 @@ def command(language: str) -> list[str]:
 
 
 def typescript_project() -> Path:
-    """A project with the quick start, and with the suite's program beside it."""
+    """Returns the directory of a built TypeScript project with the quick start and the suite's program."""
     require_program("npm")
 
     def build(directory: Path) -> None:
@@ -71,7 +70,7 @@ def typescript_project() -> Path:
 
 
 def go_project() -> Path:
-    """A project with the quick start, and with the suite's program beside it."""
+    """Returns the directory of a built Go project with the quick start and the suite's program."""
     require_program("go")
     version = re.search(r"go1\.(\d+)", shell("go version", ROOT))
     if version and int(version[1]) < 21:
@@ -87,11 +86,11 @@ def go_project() -> Path:
 
 
 def clone_with_tools(directory: Path) -> Path:
-    """Copies the clients and protos there, and lends them the npm packages that a build has installed."""
+    """Copies `clients/` and `proto/` into the directory, and links in the npm packages of the TypeScript build."""
     tools = typescript_project().parent / "clone" / "clients" / "typescript" / "node_modules"
     _copy(directory, "clients", "proto")
     (directory / "clients" / "typescript" / "node_modules").symlink_to(tools)
-    # clients/generate would install the packages again if they were older than their list.
+    # clients/generate would reinstall the packages if they were older than the lock file.
     os.utime(directory / "clients" / "typescript" / "package-lock.json", (0, 0))
     return directory
 

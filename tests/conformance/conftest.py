@@ -1,4 +1,4 @@
-"""Fixtures that give the suite's program in each language, and a real node."""
+"""Fixtures for the command of the suite's program in each language, and for a real node."""
 
 from collections.abc import Iterator
 

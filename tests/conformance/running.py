@@ -22,7 +22,7 @@ class Program:
             self.lines.append(line.decode().strip())
 
     async def exit_code(self) -> int:
-        """Waits for the end, and for all lines."""
+        """Waits until the program has exited and all its output has been read, and returns its exit code."""
         async with asyncio.timeout(DEADLINE_S):
             await self._reader
             return await self.process.wait()
@@ -30,7 +30,7 @@ class Program:
 
 @contextlib.asynccontextmanager
 async def running(command: Sequence[str], nodes: Sequence[str], **variables: str) -> AsyncIterator[Program]:
-    """The program's log goes to the test's own, which pytest shows after a failure."""
+    """Runs the program until the context exits. Its stderr goes to the test's, which pytest shows after a failure."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
     environment |= {"RAFTSCHED_NODES": ", ".join(nodes), **variables}
     process = await asyncio.create_subprocess_exec(*command, env=environment, stdout=subprocess.PIPE)
@@ -46,7 +46,7 @@ async def running(command: Sequence[str], nodes: Sequence[str], **variables: str
 
 
 async def output(command: Sequence[str], nodes: Sequence[str], **variables: str) -> list[str]:
-    """The lines of a program that ends by itself."""
+    """Runs a program to completion, and returns the lines that it printed."""
     async with running(command, nodes, **variables) as program:
         await program.exit_code()
         return program.lines

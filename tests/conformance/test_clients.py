@@ -1,4 +1,4 @@
-"""The clients in Go and TypeScript keep the rules of docs/clients.md, against nodes that follow a script."""
+"""The Go and TypeScript clients follow the rules of docs/clients.md. The tests use scripted fake nodes."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""The directories in clients/ are linted, their stubs are current, and their READMEs work as they are printed."""
+"""The packages in clients/ pass their linters, their stubs are up to date, and their READMEs' commands work."""
 
 import json
 import re

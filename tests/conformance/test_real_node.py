@@ -1,4 +1,4 @@
-"""The SDKs against a real node that demands TLS and tokens."""
+"""Tests the SDKs against a real node that requires TLS and tokens."""
 
 import asyncio
 import contextlib
@@ -35,7 +35,7 @@ class Guarded:
             assert done.exit_code == 0, done.output
 
     def tls(self, name: str = "program") -> dict[str, str]:
-        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}
+        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}  # released name
         return {f"RAFTSCHED_TLS_{kind}": str(self.certs / file) for kind, file in files.items()}
 
 
@@ -67,7 +67,7 @@ async def new_token(admin: Client, role: Role, name: str = "") -> str:
         try:
             return (await admin.create_token(name or f"token-{next(_numbers)}", role, queues=["*"])).token
         except RaftschedError as error:
-            # A new node takes a moment to reach the level of tokens.
+            # A new cluster takes a moment to reach the level that supports tokens.
             if error.reason != "NODE_TOO_OLD":
                 raise
             return None
@@ -143,7 +143,7 @@ async def test_renewed_tls_files_need_no_restart(
 async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin: Client, tmp_path: Path) -> None:
     variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **guarded.tls()}
     commands = {language: await asyncio.to_thread(builds.command, language) for language in builds.LANGUAGES}
-    # A default key and its result, as the language before has left them.
+    # The default dedup key that the previous language's worker completed, and its result.
     earlier: tuple[str, bytes] | None = None
     for language, command in commands.items():
         async with running([*command, "worker"], guarded.nodes, **variables) as worker:
@@ -155,7 +155,7 @@ async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin:
             second = (await admin.create_workflow(steps)).job_ids["second"]
             assert (await admin.wait_result(second, DEADLINE_S)).decode() == "\ufeffhi!"
 
-            # The second attempt finds the first one's key done.
+            # The second attempt finds that the first attempt has completed the key.
             order = {"key": "", "ms": 0, "failures": 1}
             job = await admin.create("once", payload=order, queue="conformance")
             mine = await admin.wait_result(job, DEADLINE_S)
@@ -180,7 +180,7 @@ async def result(admin: Client, handler: str, payload: object = None) -> bytes:
 
 
 async def progress_of(admin: Client, job_id: int) -> int | None:
-    """The id of the job's execution, once `hold` has reported its progress."""
+    """Returns the id of the job's execution once the handler `hold` has reported its progress, and None before."""
     execution_id = (await admin.get(job_id)).last_execution_id
     progress = execution_id and (await admin.get_execution(execution_id)).progress
     return execution_id if progress and (progress.value, progress.total) == (3, 10) else None

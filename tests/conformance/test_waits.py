@@ -1,4 +1,4 @@
-"""The clients in Go and TypeScript wait for a result as long as a replay may bring it, against a real node."""
+"""The Go and TypeScript clients keep waiting for a result while a replay can still produce it, on a real node."""
 
 import asyncio
 import urllib.request
@@ -14,6 +14,8 @@ pytestmark = pytest.mark.cluster
 
 
 async def answered_calls(http_url: str) -> float:
+    """Returns the number of RPCs that the node has served, from its metrics."""
+
     def scrape() -> str:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"{http_url}/metrics", timeout=DEADLINE_S) as answer:
@@ -49,7 +51,7 @@ async def test_a_wait_goes_on_while_an_upstream_is_replayed(sdk: list[str], node
             async def has_looked_again_or_ended() -> bool:
                 return bool(program.lines) or await answered_calls(http_url) >= before + 2
 
-            await eventually(has_looked_again_or_ended, "a second look at the job", every_s=0.1)
+            await eventually(has_looked_again_or_ended, "a second poll of the job", every_s=0.1)
             await client.resume_queue("waits")
             await program.exit_code()
         worker.stop()

@@ -1,4 +1,4 @@
-"""The workers of all languages keep the rules of docs/worker-protocol.md, against nodes that follow a script."""
+"""The workers of all languages follow the rules of docs/worker-protocol.md. The tests use scripted fake nodes."""
 
 import asyncio
 import contextlib
@@ -21,14 +21,16 @@ class Scene(ScriptedCluster):
     """Scripted nodes with one worker."""
 
     program: Program
-    # `hold` runs until this file exists.
+    # The handler `hold` runs until this file exists.
     gate: Path
 
     def offer(self, handler: str, payload: bytes = b"", count: int = 1, **kind: Any) -> list[Entry]:
         return self.add(handler, count, payload=payload, queue="conformance", **kind)
 
     async def hold(self, count: int = 1, **kind: Any) -> list[Entry]:
-        """Executions whose handlers have begun, and run until the gate opens."""
+        """Offers executions that run until the file `gate` exists, and returns them once their handlers
+        have started.
+        """
         entries = self.offer("hold", bytes(self.gate), count, **kind)
         await self.until(lambda: all(map(self.begins, entries)))
         return entries
@@ -48,7 +50,7 @@ class Scene(ScriptedCluster):
             node.idle = node is not chosen
 
     def with_credit(self) -> Connection:
-        """A stream with credit, whose node alone leases from now on."""
+        """Returns a stream that has unused credit, and stops all other nodes from leasing."""
         connection = next(one for one in self.connections if one.credit > one.sent)
         self.lease_only_at(connection.node)
         return connection
@@ -60,11 +62,11 @@ class Scene(ScriptedCluster):
         self.connections[0].send(cancel_execution=order)
 
     async def has_begun(self, entry: Entry, token: int = 0) -> bool:
-        question = len(self.answers) + 1
+        question = len(self.cancel_answers) + 1
         self.cancel(entry, question=question, token=token)
-        await self.until(lambda: len(self.answers) == question)
-        assert self.answers[-1].question == question
-        return self.answers[-1].begun
+        await self.until(lambda: len(self.cancel_answers) == question)
+        assert self.cancel_answers[-1].question == question
+        return self.cancel_answers[-1].begun
 
     async def heartbeats(self, count: int) -> None:
         before = len(self.all_messages("heartbeat"))
@@ -145,7 +147,8 @@ async def test_each_kind_of_failure_is_reported_with_its_meaning(stage: Stage) -
 
 
 async def test_large_batches_arrive_and_reports_stay_small(stage: Stage) -> None:
-    # A lease that two heartbeats do not list is taken back, and these take a while to arrive.
+    # The node revokes a lease that two heartbeats omit. These large batches take a while to arrive, so the heartbeats
+    # must be far apart.
     async with stage(heartbeat_ms=7_500) as scene:
         stream = scene.connections[0]
         stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True))
@@ -220,7 +223,7 @@ async def test_an_outcome_is_repeated_until_a_node_confirms_it(stage: Stage) -> 
         await scene.until(lambda: sum(bool(ack.leases) for ack in scene.all_messages("ack")) >= 2)
         await second.stop()
         first.deaf, first.without_quorum, second.without_quorum = True, False, False
-        # The only node left takes the outcome, and dies before it confirms.
+        # The only remaining node receives the outcome, and dies before it confirms it.
         first.received.clear()
         await scene.until(lambda: any(ack.leases for ack in first.messages("ack")))
         await first.stop()
@@ -322,7 +325,7 @@ async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
             assert program.lines[-1].startswith("error INVALID_")
 
 
-# The tests below take many seconds, or hold only on a machine that is not overloaded.
+# The tests below take many seconds, or pass only on a machine that is not overloaded.
 
 
 @pytest.mark.soak
@@ -368,7 +371,7 @@ async def test_handlers_outlast_a_short_absence_of_all_nodes(stage: Stage) -> No
         for node in scene.nodes:
             await node.stop()
         scene.gate.touch()
-        # The length of the absence is part of the fault.
+        # The sleep is the length of the simulated outage.
         await asyncio.sleep(3)
         for node in scene.nodes:
             await node.start()

@@ -1,4 +1,4 @@
-/** Calls over all nodes, with retries, request ids and reads of the client's own changes. */
+/** The client's transport: failover between nodes, retries, request ids, and read-your-writes consistency. */
 
 import { randomInt, randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -20,20 +20,23 @@ import { fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./
 import { type BulkCreateJobsRequest, ReadOptionsSchema } from "./gen/raftsched/v1/job_pb.js";
 
 export interface CallOptions {
-  /** Ends the call, which then rejects with the signal's reason. */
+  /** Aborts the call, which then rejects with the signal's reason. */
   signal?: AbortSignal;
-  /** Replaces the client's timeout. */
+  /** Overrides the client's timeout. */
   timeoutMs?: number;
 }
 
-/** An attempt without an answer doubles the next one's time: a node that hangs must not use up the whole call. */
+/**
+ * The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and it
+ * doubles after each attempt that times out.
+ */
 const FIRST_ATTEMPT_MS = 3_000;
 export const FIRST_PAUSE_MS = 50;
 export const LONGEST_PAUSE_MS = 2_000;
-/** A node that has failed, or was silent, is the last choice for so long. */
-const SIT_OUT_AFTER_ERROR_MS = 1_000;
-const SIT_OUT_AFTER_SILENCE_MS = 15_000;
-/** grpc-js tells only by its text that a call had no connection. */
+/** How long the client avoids a node after an error, and after a timeout. */
+const AVOID_AFTER_ERROR_MS = 1_000;
+const AVOID_AFTER_TIMEOUT_MS = 15_000;
+/** Matches the errors of calls that were never sent. grpc-js distinguishes them only by their text. */
 const NEVER_SENT =
   /^No connection established|^Name resolution failed|^Channel closed|Waiting for (LB pick|name resolution)/;
 
@@ -41,18 +44,18 @@ interface Node {
   address: string;
   channel: Channel;
   credentials: ChannelCredentials;
-  sitsOutUntilMs: number;
+  avoidUntilMs: number;
 }
 
 export class Channels {
   readonly #dialer: Dialer;
   readonly #nodes: Node[];
-  #turn: number;
-  /** The highest Raft index in any answer. */
+  #cursor: number;
+  /** The highest Raft index in any response. Reads send it as their minimum index. */
   #index = 0n;
   #closed = false;
 
-  /** Throws a RaftschedError for a wrong option. The client connects at its first call. */
+  /** Throws a RaftschedError for an invalid option. The client connects at its first call. */
   constructor(config: Config = {}) {
     this.#dialer = new Dialer(config);
     const credentials = this.#dialer.credentials();
@@ -60,9 +63,9 @@ export class Channels {
       address,
       channel: this.#dialer.dial(address, credentials),
       credentials,
-      sitsOutUntilMs: 0,
+      avoidUntilMs: 0,
     }));
-    this.#turn = randomInt(this.#nodes.length);
+    this.#cursor = randomInt(this.#nodes.length);
   }
 
   /**
@@ -77,53 +80,57 @@ export class Channels {
   ): Promise<MessageShape<O>> {
     const deadlineMs = performance.now() + checkedMs("timeoutMs", timeoutMs);
     const { encoded, requestId } = this.#prepare(method.input, request);
-    // The error of a call that runs out of time: a node's answer tells more than the network's.
-    let telling: RaftschedError | undefined;
+    // `bestError` is thrown if the call runs out of time. An error from a node is preferred to a network error, because
+    // it is more informative. `inDoubt` means that an earlier attempt of a write may have taken effect.
+    let bestError: RaftschedError | undefined;
     let inDoubt = false;
-    let patienceMs = FIRST_ATTEMPT_MS;
+    let attemptTimeoutMs = FIRST_ATTEMPT_MS;
     let pauseMs = FIRST_PAUSE_MS;
-    for (let attempt = 1; !telling || performance.now() < deadlineMs; attempt++) {
+    for (let attempt = 1; !bestError || performance.now() < deadlineMs; attempt++) {
       signal?.throwIfAborted();
       const node = this.#pick();
-      const answer = await this.#attempt(
+      const response = await this.#attempt(
         node,
         method,
         encoded,
-        Math.min(patienceMs, deadlineMs - performance.now()),
+        Math.min(attemptTimeoutMs, deadlineMs - performance.now()),
         signal,
       );
-      if (!(answer instanceof RaftschedError)) {
-        const message = fromBinary(method.output, answer);
-        if ("index" in message && typeof message.index === "bigint") this.#saw(message.index);
+      if (!(response instanceof RaftschedError)) {
+        const message = fromBinary(method.output, response);
+        if ("index" in message && typeof message.index === "bigint") this.#observeIndex(message.index);
         return message;
       }
       signal?.throwIfAborted();
-      answer.requestId = requestId;
-      this.#saw(BigInt(answer.metadata.index ?? 0));
-      // Full disks refuse this attempt, but prove nothing about an earlier one.
-      if (inDoubt && answer.reason === "DISKS_NEARLY_FULL") throw outcomeUnknown(answer);
-      if (!isRetryable(answer)) throw answer;
-      const mayHaveArrived = isFromNetwork(answer) && !NEVER_SENT.test(answer.message);
-      inDoubt ||= requestId !== undefined && (mayHaveArrived || answer.reason === "OUTCOME_UNKNOWN");
-      if (!telling || !isFromNetwork(answer) || (isFromNetwork(telling) && performance.now() < deadlineMs - 5)) {
-        telling = answer;
+      response.requestId = requestId;
+      this.#observeIndex(BigInt(response.metadata.index ?? 0));
+      // This attempt was rejected, but an earlier attempt may still have taken effect.
+      if (inDoubt && response.reason === "DISKS_NEARLY_FULL") throw outcomeUnknown(response);
+      if (!isRetryable(response)) throw response;
+      const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
+      inDoubt ||= requestId !== undefined && (mayHaveArrived || response.reason === "OUTCOME_UNKNOWN");
+      if (!bestError || !isFromNetwork(response) || (isFromNetwork(bestError) && performance.now() < deadlineMs - 5)) {
+        bestError = response;
       }
-      const silent = answer.code === status.DEADLINE_EXCEEDED;
-      this.#sitOut(node, silent ? SIT_OUT_AFTER_SILENCE_MS : SIT_OUT_AFTER_ERROR_MS);
-      if (silent) patienceMs *= 2;
+      const timedOut = response.code === status.DEADLINE_EXCEEDED;
+      this.#avoid(node, timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS);
+      if (timedOut) attemptTimeoutMs *= 2;
       if (attempt % this.#nodes.length === 0) {
         pauseMs = await backOff(Math.min(pauseMs, Math.max(deadlineMs - performance.now(), 0) * 2), signal);
       }
     }
-    if (inDoubt) throw outcomeUnknown(telling);
-    if (telling.reason === "UNAVAILABLE") {
+    if (inDoubt) throw outcomeUnknown(bestError);
+    if (bestError.reason === "UNAVAILABLE") {
       const advice = "check the addresses, and that both sides use TLS or neither does";
-      telling.message = `no node answers at ${this.#dialer.addresses.join(", ")}: ${advice} (${telling.message})`;
+      bestError.message = `no node responds at ${this.#dialer.addresses.join(", ")}: ${advice} (${bestError.message})`;
     }
-    throw telling;
+    throw bestError;
   }
 
-  /** Makes a call with a stream of answers, at the first node that gives one. A stream that breaks later throws. */
+  /**
+   * Makes a server-streaming call. It fails over between nodes until the first response, and after that throws if the
+   * stream breaks.
+   */
   async *stream<I extends DescMessage, O extends DescMessage>(
     method: DescMethodServerStreaming<I, O>,
     request: MessageInitShape<I>,
@@ -137,25 +144,25 @@ export class Channels {
       const cancel = () => call.cancel();
       signal?.addEventListener("abort", cancel);
       try {
-        for await (const answer of call) {
+        for await (const response of call) {
           nodesLeft = 0;
-          yield fromBinary(method.output, answer);
+          yield fromBinary(method.output, response);
         }
         return;
       } catch (cause) {
         signal?.throwIfAborted();
         const error = cause instanceof Error && "metadata" in cause ? fromRpc(cause as ServiceError) : cause;
         if (!nodesLeft || !(error instanceof RaftschedError && isRetryable(error))) throw error;
-        this.#sitOut(node, SIT_OUT_AFTER_ERROR_MS);
+        this.#avoid(node, AVOID_AFTER_ERROR_MS);
       } finally {
         signal?.removeEventListener("abort", cancel);
-        // The cancel of a stream that the caller has left arrives as an error.
+        // If the caller stops iterating, the cancel emits an error event, which must be ignored.
         call.on("error", () => {}).cancel();
       }
     }
   }
 
-  /** Ends the connections. An idle client does not keep the process alive, so scripts need not call this. */
+  /** Closes the connections. An idle client does not keep the process alive, so scripts need not call this. */
   close(): void {
     this.#closed = true;
     for (const node of this.#nodes) node.channel.close();
@@ -173,16 +180,16 @@ export class Channels {
         request,
         metadata,
         options,
-        (error, answer) => {
+        (error, response) => {
           signal?.removeEventListener("abort", cancel);
-          resolve(error ? fromRpc(error) : (answer as Buffer));
+          resolve(error ? fromRpc(error) : (response as Buffer));
         },
       );
       signal?.addEventListener("abort", cancel);
     });
   }
 
-  /** Encodes the request, with a request id and read options where it has such fields. */
+  /** Encodes the request, and fills in its request id and read options if it has such fields. */
   #prepare<I extends DescMessage>(schema: I, init: MessageInitShape<I>): { encoded: Buffer; requestId?: string } {
     try {
       const request: Message & { requestId?: string; read?: unknown } = { ...create(schema, init) };
@@ -198,13 +205,16 @@ export class Channels {
     }
   }
 
-  #saw(index: bigint): void {
+  #observeIndex(index: bigint): void {
     if (index > this.#index) this.#index = index;
   }
 
-  /** The failure may come from outdated TLS files, and a channel cannot take new ones. Calls under way go on. */
-  #sitOut(node: Node, forMs: number): void {
-    node.sitsOutUntilMs = performance.now() + forMs;
+  /**
+   * Avoids a node that has failed. The cause may be outdated TLS files, so this also replaces the node's channel if the
+   * files have changed. Calls that are in flight on the old channel continue.
+   */
+  #avoid(node: Node, forMs: number): void {
+    node.avoidUntilMs = performance.now() + forMs;
     const credentials = this.#dialer.credentials();
     if (credentials === node.credentials || this.#closed) return;
     node.channel.close();
@@ -212,12 +222,12 @@ export class Channels {
     node.credentials = credentials;
   }
 
-  /** The next node in turn that does not sit out. If all do, each gets its turn. */
+  /** Returns the next node in round-robin order that is not being avoided. If all nodes are, it rotates through all. */
   #pick(): Node {
     if (this.#closed) throw new RaftschedError(status.CANCELLED, "CLIENT_CLOSED", "the client is closed");
     for (let left = this.#nodes.length; ; left--) {
-      const node = this.#nodes[++this.#turn % this.#nodes.length] as Node;
-      if (!left || node.sitsOutUntilMs <= performance.now()) return node;
+      const node = this.#nodes[++this.#cursor % this.#nodes.length] as Node;
+      if (!left || node.avoidUntilMs <= performance.now()) return node;
     }
   }
 }
@@ -226,13 +236,13 @@ export function pathOf(method: DescMethod): string {
   return `/${method.parent.typeName}/${method.name}`;
 }
 
-/** Waits for about this pause, or until the signal comes. Returns the next pause. */
+/** Sleeps for 50 to 100 % of `pauseMs`, or until the signal aborts. Returns the next, doubled pause. */
 export async function backOff(pauseMs: number, signal?: AbortSignal): Promise<number> {
   await pause((pauseMs * (1 + Math.random())) / 2, signal);
   return Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
 }
 
-/** Waits so long, or until the signal comes. */
+/** Sleeps for `ms`, or until the signal aborts. */
 export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
   await sleep(ms, undefined, { signal }).catch((error) => {
     if (!signal?.aborted) throw error;
@@ -240,7 +250,7 @@ export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
 }
 
 function outcomeUnknown({ code, message, requestId }: RaftschedError): RaftschedError {
-  const error = new RaftschedError(code, "OUTCOME_UNKNOWN", `the request may still be carried out: ${message}`);
+  const error = new RaftschedError(code, "OUTCOME_UNKNOWN", `the request may still take effect: ${message}`);
   return Object.assign(error, { requestId });
 }
 

@@ -1,4 +1,4 @@
-/** The common calls, with plain options in place of the messages' oneofs and durations. */
+/** The client's methods for the common API calls. They take plain options instead of protobuf oneofs and durations. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { durationFromMs, timestampFromDate } from "@bufbuild/protobuf/wkt";
@@ -13,9 +13,9 @@ import { type Decoder, encode } from "./values.js";
 
 type JobInit = Exclude<MessageInitShape<typeof JobSchema>, Job>;
 
-/** The settings of a new job. Any other field of the message Job may stand beside these. */
+/** The settings of a new job. Any other field of the protobuf message Job is accepted too. */
 export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
-  /** Bytes and strings travel as they are, and any other value as JSON. */
+  /** Bytes and strings are sent unchanged, and any other value is encoded as JSON. */
   payload?: unknown;
   /** Runs the job once, at this time. A job without any schedule runs now. */
   runAt?: Date;
@@ -27,11 +27,11 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   timeZone?: string;
   /** Runs the job at this interval. */
   everyMs?: number;
-  /** Attempts in all. Default: 3. */
+  /** The maximum number of attempts, including the first. Default: 3. */
   maxAttempts?: number;
-  /** The pause after the first attempt, which doubles each time. Default: 1,000. */
+  /** The delay before the first retry, which doubles with each further retry. Default: 1,000. */
   backoffMs?: number;
-  /** Fails an attempt that takes longer. */
+  /** Fails any attempt that takes longer than this. */
   runTimeoutMs?: number;
 }
 
@@ -40,24 +40,24 @@ export interface Step extends JobOptions {
   /** The step's name within the workflow. */
   name: string;
   handler: string;
-  /** The steps that must succeed first. A step without any runs now, or on its schedule. */
+  /** The steps that must succeed first. If there are none, the step runs immediately, or on its schedule. */
   dependsOn?: string[];
 }
 
 interface ChangeOptions extends CallOptions {
-  /** Makes all calls with this id count as one, also when several processes make them. */
+  /** Makes the call idempotent: all calls with this id take effect once, even from several processes. */
   requestId?: string;
 }
 
 const NEVER_RUNS = [JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED];
-/** A node that is cut off would show an old state for ever. */
+/** Without linearizable reads, a partitioned node would return stale state forever. */
 const LINEARIZABLE = { linearizable: true };
 
 /**
- * Makes calls over all nodes of a cluster. Share one in the whole process.
+ * Calls the API of a cluster. Share one client in the whole process.
  *
- * A call moves on to the next node until one answers. A change gets a request id, so it is carried out once however
- * often it is sent. A read sees at least the client's own changes. Failed calls reject with a RaftschedError.
+ * A call is retried on the next node until one responds. Every write gets a request id, so it takes effect only once,
+ * however often it is sent. A read sees at least the client's own writes. Failed calls reject with a RaftschedError.
  */
 export class Client extends Channels {
   /** Registers a job. */
@@ -66,7 +66,7 @@ export class Client extends Channels {
     return (await this.call(JobService.method.createJob, request, options)).job as Job;
   }
 
-  /** Registers all steps or none. The answer has their job ids in the same order. */
+  /** Registers the steps atomically. The response lists their job ids in the same order. */
   async createWorkflow(steps: readonly Step[], options: ChangeOptions = {}): Promise<CreateWorkflowResponse> {
     const nodes = steps.map(({ name, handler, dependsOn, ...settings }) => ({
       name,
@@ -80,13 +80,13 @@ export class Client extends Channels {
     return (await this.call(JobService.method.getJob, { key: { case: "id", value: jobId } }, options)).job as Job;
   }
 
-  /** Ends a job. Fails with JOB_RUNNING while a handler runs it. */
+  /** Cancels a job. Fails with JOB_RUNNING while the job's handler is running. */
   async cancel(jobId: bigint, options: ChangeOptions = {}): Promise<Job> {
     const request = { id: jobId, requestId: options.requestId };
     return (await this.call(JobService.method.cancelJob, request, options)).job as Job;
   }
 
-  /** Yields the jobs that match the filter, through all pages. */
+  /** Yields the jobs that match the filter, and fetches further pages as needed. */
   async *jobs(filter: MessageInitShape<typeof JobFilterSchema> = {}, options?: CallOptions): AsyncGenerator<Job> {
     let pageToken = "";
     do {
@@ -97,8 +97,9 @@ export class Client extends Channels {
   }
 
   /**
-   * Waits until a job has succeeded, through all its retries, and returns its handler's result. A recurring job gives
-   * the result of its newest execution. Fails with JOB_FAILED if no result will come. Only a signal limits the wait.
+   * Waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring job, it
+   * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. The wait has
+   * no timeout, so pass a signal to limit it.
    */
   async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: Pick<CallOptions, "signal"> = {}): Promise<T> {
     const beganMs = performance.now();
@@ -113,8 +114,8 @@ export class Client extends Channels {
       if (!id) await wait();
     }
     for (;;) {
-      const answer = await this.call(ExecutionService.method.getExecution, { id, read: LINEARIZABLE }, options);
-      const { state, replayedAs, error } = answer.execution as Execution;
+      const response = await this.call(ExecutionService.method.getExecution, { id, read: LINEARIZABLE }, options);
+      const { state, replayedAs, error } = response.execution as Execution;
       if (state === ExecutionState.SUCCEEDED) return this.result(id, decode, options);
       if (replayedAs) id = replayedAs;
       else if (state === ExecutionState.DEAD_LETTER) throw jobFailed(jobId, `is a dead letter: ${error}`);
@@ -123,10 +124,10 @@ export class Client extends Channels {
     }
   }
 
-  /** The result of one execution. Fails with NO_RESULT unless the execution has succeeded. */
+  /** Returns the result of one execution. Fails with NO_RESULT unless the execution has succeeded. */
   async result<T>(executionId: bigint, decode: Decoder<T>, options?: CallOptions): Promise<T> {
-    const answer = await this.call(ExecutionService.method.getResult, { executionId, read: LINEARIZABLE }, options);
-    return decode(answer.result);
+    const response = await this.call(ExecutionService.method.getResult, { executionId, read: LINEARIZABLE }, options);
+    return decode(response.result);
   }
 }
 

@@ -1,4 +1,4 @@
-/** The way to a cluster: addresses, token and TLS, from options or the environment. */
+/** The connection settings: node addresses, token and TLS, from options or the environment. */
 
 import { hostname, userInfo } from "node:os";
 import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
@@ -6,7 +6,7 @@ import { invalid } from "./errors.js";
 import { credentialsSource, type Tls } from "./tls.js";
 import { tokenSource } from "./token.js";
 
-/** An option that is not set comes from the environment. */
+/** How to connect to a cluster. Options that are not set are read from the environment. */
 export interface Config {
   /** Addresses as "host:port". Default: RAFTSCHED_NODES, or else the nodes of `raftsched dev`. */
   nodes?: readonly string[];
@@ -14,9 +14,9 @@ export interface Config {
   token?: string;
   /** Default: the files RAFTSCHED_TLS_AUTHORITY, RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY, or else no TLS. */
   tls?: Tls;
-  /** The name in the audit trail. Default: RAFTSCHED_CALLER, or else user@host. */
+  /** The name that the audit trail records for this client. Default: RAFTSCHED_CALLER, or else user@host. */
   caller?: string;
-  /** The time for a call with all its retries. Default: 30,000. */
+  /** The timeout of a call, including all its retries. Default: 30,000. */
   timeoutMs?: number;
 }
 
@@ -27,20 +27,20 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   "grpc.enable_retries": 0,
   "grpc.enable_channelz": 0,
   "grpc.service_config_disable_resolution": 1,
-  // A node that restarts should be used again within seconds, not after gRPC's two minutes.
+  // gRPC's default backoff grows to two minutes, but a restarted node should be used again within seconds.
   "grpc.initial_reconnect_backoff_ms": 100,
   "grpc.max_reconnect_backoff_ms": 2_000,
   "grpc.keepalive_time_ms": 10_000,
   "grpc.keepalive_permit_without_calls": 1,
-  // A new channel must get a new connection.
+  // Without this option, a new channel could reuse a dead connection from the process-wide pool.
   "grpc.use_local_subchannel_pool": 1,
 };
 
-/** A checked Config with its defaults. */
+/** Opens channels to nodes, from a Config that has been validated and completed with its defaults. */
 export class Dialer {
   readonly addresses: readonly string[];
   readonly timeoutMs: number;
-  /** Gives the same object until the TLS files change. */
+  /** Returns the current credentials, which are the same object until the TLS files change. */
   readonly credentials: () => ChannelCredentials;
   readonly #caller: string;
   readonly #token: () => string;
@@ -57,12 +57,12 @@ export class Dialer {
     this.#token = tokenSource(token);
   }
 
-  /** A channel to one node. The channel connects at its first call. */
+  /** Returns a new channel to one node. The channel connects at its first call. */
   dial(address: string, credentials = this.credentials()): Client {
     return new Client(`dns:${address}`, credentials, CHANNEL_OPTIONS);
   }
 
-  /** The caller's name and the token. */
+  /** Returns the metadata for a call: the caller's name and the token. */
   metadata(): Metadata {
     const metadata = new Metadata();
     metadata.set("raftsched-caller", this.#caller);
@@ -73,7 +73,8 @@ export class Dialer {
 }
 
 export function checkedMs(field: string, value: number): number {
-  if (!Number.isFinite(value) || value < 0) throw invalid(field, `${value} is not a number of milliseconds from 0 on`);
+  if (!Number.isFinite(value) || value < 0)
+    throw invalid(field, `${value} is not a number of milliseconds of at least 0`);
   return value;
 }
 
@@ -81,7 +82,7 @@ function userName(): string {
   try {
     return userInfo().username;
   } catch {
-    // Containers often run under a number that has no name.
+    // Containers often run with a user id that has no entry in /etc/passwd.
     return String(process.getuid?.());
   }
 }

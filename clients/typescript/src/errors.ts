@@ -1,4 +1,4 @@
-/** The error of a failed call, and how it is read from gRPC's answer. */
+/** Defines RaftschedError, and converts gRPC statuses to it. */
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
@@ -21,18 +21,18 @@ export type Reason =
   | "OUTCOME_UNKNOWN"
   | (string & {});
 
-/** A failed call or a wrong setting. */
+/** A failed call or an invalid setting. */
 export class RaftschedError extends Error {
   override name = "RaftschedError";
-  /** The wrong input, if there is one. */
+  /** The name of the invalid input, if there is one. */
   field?: string;
   metadata: Record<string, string> = {};
-  /** The id under which a change was sent. After OUTCOME_UNKNOWN, repeat the change with it. */
+  /** The request id with which a write was sent. After OUTCOME_UNKNOWN, retry the write safely with this id. */
   requestId?: string;
 
   constructor(
     readonly code: status,
-    /** The name of the code if the error comes from gRPC or a proxy. */
+    /** The node's reason for the error. If the error comes from gRPC or a proxy, this is the name of `code`. */
     readonly reason: Reason,
     message: string,
   ) {
@@ -46,7 +46,7 @@ export function invalid(field: string, problem: string): RaftschedError {
 
 export function fromRpc({ code, details, metadata }: StatusObject): RaftschedError {
   const [encoded] = metadata.get("grpc-status-details-bin");
-  // CreateError has the fields of google.rpc.Status.
+  // The stubs lack google.rpc.Status, but CreateError has the same fields and can decode it.
   const attached = encoded instanceof Uint8Array ? fromBinary(CreateErrorSchema, encoded).details : [];
   const detail = (type: string) => attached.find(({ typeUrl }) => typeUrl.endsWith(`/google.rpc.${type}`))?.value;
   const info = detail("ErrorInfo");
@@ -56,21 +56,24 @@ export function fromRpc({ code, details, metadata }: StatusObject): RaftschedErr
   return error;
 }
 
-/** Whether the error arose without a node's answer, if it is retryable. */
+/** Whether a retryable error comes from gRPC or a proxy, and not from a node's response. */
 export function isFromNetwork(error: RaftschedError): boolean {
   return error.reason === status[error.code];
 }
 
 export function isRetryable(error: RaftschedError): boolean {
   return (
-    // grpc-js reports a connection that was closed under a call as CANCELLED, or as INTERNAL with RST_STREAM.
+    // If a connection closes during a call, grpc-js reports CANCELLED, or INTERNAL with RST_STREAM.
     [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.CANCELLED].includes(error.code) ||
     (error.reason === "INTERNAL" && error.message.includes("RST_STREAM")) ||
     ["OVERLOADED", "LEADER_NOT_READY", "CALENDAR_CHANGED"].includes(error.reason)
   );
 }
 
-/** The values of a string or message field. Google's error details are read this way, since no stubs hold them. */
+/**
+ * Returns the raw values of the string or message field with the number `wanted`. Google's error details are decoded by
+ * hand in this way, because the package has no stubs for them.
+ */
 function fieldsOf(message: Uint8Array | undefined, wanted: number): Uint8Array[] {
   const reader = new BinaryReader(message ?? new Uint8Array());
   const values = [];

@@ -1,4 +1,4 @@
-/** A handler's view of the execution that it runs. */
+/** The object that a handler receives: the execution's metadata, and methods for progress, upstreams and dedup keys. */
 
 import { create } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
@@ -19,29 +19,32 @@ import { type Decoder, encodeResult } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
 
-/** Names work that should be done once. */
+/** Identifies work that should be done only once. */
 export interface Key {
-  /** Shared by all handlers of the namespace, in every language. Default: the execution's idempotency key. */
+  /** The key, which all handlers of a namespace share, whatever their language. Default: the idempotency key. */
   key?: string;
   /** How long the cluster remembers the key. Default: 7 days. */
   keepMs?: number;
 }
 
-/** One attempt. An execution may run more than once. */
+/** Describes one attempt to its handler. An execution may run more than once. */
 export class Execution {
   readonly id: bigint;
   readonly jobId: bigint;
   /** The occurrence's time on its schedule, without jitter, backoff or delay. */
   readonly scheduledFor: Date;
-  /** The same for every attempt of the occurrence, and in every language. */
+  /** A key that is the same for every attempt of the occurrence, and in the SDKs of all languages. */
   readonly idempotencyKey: string;
-  /** Counts from 1. A failure raises it, but a lost lease does not. */
+  /** Counts from 1. A failure increments it, but a lost lease does not. */
   readonly attempt: number;
-  /** Grows with every lease, so a store that remembers the highest can refuse an attempt that was overtaken. */
+  /**
+   * The fencing token, which increases with every lease. An external store that remembers the highest token can reject
+   * the writes of a stale attempt.
+   */
   readonly token: bigint;
-  /** The job's handler, namespace, queue, tenant, content type, run timeout and most attempts. */
+  /** The job's handler, namespace, queue, tenant, content type, run timeout and maximum number of attempts. */
   readonly job: JobKind;
-  /** The jobs that this execution follows. An upstream without an execution has the executionId 0. */
+  /** The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. */
   readonly upstreams: readonly UpstreamExecution[];
   readonly #lastProgress: ProgressReport | undefined;
   readonly #client: Client;
@@ -68,29 +71,30 @@ export class Execution {
   }
 
   /**
-   * Reports how far the handler has come, for people and for the next attempt. The value is JSON of up to 4 KiB. A
-   * number with a total shows as a bar. The worker sends the latest report once a second, and when the attempt ends.
+   * Reports the handler's progress, for display and for the next attempt. The value must encode to at most 4 KiB of
+   * JSON. The dashboard shows a numeric value with a total as a bar. The worker sends the latest report once per
+   * second, and when the attempt ends.
    */
   progress(value: unknown, { total = 0, message = "" }: { total?: number; message?: string } = {}): void {
     const encoded = Buffer.from(JSON.stringify(value) ?? "null");
     if (encoded.length > MAX_PROGRESS_BYTES) {
       throw invalid("value", `has ${encoded.length} bytes as JSON, and the limit is ${MAX_PROGRESS_BYTES}`);
     }
-    if (!Number.isFinite(total) || total < 0) throw invalid("total", "must be a finite number from 0 on");
+    if (!Number.isFinite(total) || total < 0) throw invalid("total", "must be a finite number of at least 0");
     const sequence = (this.#attempt.progress?.sequence ?? 0n) + 1n;
     const report = { value: encoded, total, message: String(message).slice(0, 1_000), sequence };
     this.#attempt.progress = create(ProgressReportSchema, report);
   }
 
-  /** The value of the last progress of earlier attempts, if they reported any. Decode it with `json`. */
+  /** Returns the latest progress value that an earlier attempt reported, if any. Pass `json()` as the decoder. */
   lastProgress<T>(decode: Decoder<T>): T | undefined {
     return this.#lastProgress && decode(this.#lastProgress.value);
   }
 
-  /** The result of an upstream, by its step's name or its job's id. Fails with NO_RESULT unless it has succeeded. */
+  /** Returns the result of an upstream, given its step name or job id. Fails with NO_RESULT unless it has succeeded. */
   async upstreamResult<T>(upstream: string | bigint, decode: Decoder<T>): Promise<T> {
     const found = this.upstreams.find(({ node, jobId }) => upstream === node || upstream === jobId);
-    if (!found) throw invalid("upstream", `"${upstream}" is no upstream of this execution`);
+    if (!found) throw invalid("upstream", `"${upstream}" is not an upstream of this execution`);
     if (!found.executionId) {
       throw new RaftschedError(status.FAILED_PRECONDITION, "NO_RESULT", `the upstream "${upstream}" has not run`);
     }
@@ -98,9 +102,9 @@ export class Execution {
   }
 
   /**
-   * Claims a key, calls `work`, and stores its result. If the key is done already, the stored result is returned
-   * instead. After an error or a lost lease the next attempt takes the key over, and cannot know how far `work` came.
-   * Throws KeyBusy while another attempt holds the key.
+   * Claims a key, calls `work`, and stores its result. If the key is already completed, this returns the stored result
+   * instead. After an error or a lost lease, the next attempt takes over the key and calls `work` again, although the
+   * earlier call may have done a part of the work. Throws KeyBusy while another attempt has claimed the key.
    */
   async dedup<T>(decode: Decoder<T>, work: () => T | Promise<T>, { key, keepMs }: Key = {}): Promise<T> {
     const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
@@ -114,7 +118,8 @@ export class Execution {
     try {
       result = encodeResult(value);
     } finally {
-      // The work must not be done again, even if the handler was stopped or its result cannot be kept.
+      // The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
+      // repeated.
       await this.#client.call(DedupService.method.complete, { ...owned, result });
     }
     return value;

@@ -1,18 +1,21 @@
-/** The errors with which handlers steer their retries, and the report of any error. */
+/** The errors that handlers throw to control retries, and the conversion of any thrown value to a failure report. */
 
 import { inspect, types } from "node:util";
 
 const LONGEST_DELAY_MS = 30 * 24 * 3_600_000;
-const MOST_CAUSES = 4;
+const MAX_CAUSES = 4;
 
-/** Throw this for an error that is not worth a retry: the execution becomes a dead letter at once. */
+/** Throw this for an error that should not be retried: the execution becomes a dead letter immediately. */
 export class PermanentError extends Error {}
 
 export class ResultTooLarge extends PermanentError {
   override name = "raftsched.ResultTooLarge";
 }
 
-/** Throw this to fail the attempt and choose the next one's delay, up to 30 days. The policy's limits still hold. */
+/**
+ * Throw this to fail the attempt and set the delay before the next attempt, of up to 30 days. The retry policy's limits
+ * on attempts and elapsed time still apply.
+ */
 export class RetryAfter extends Error {
   constructor(
     readonly delayMs: number,
@@ -27,23 +30,23 @@ export class RetryAfter extends Error {
 export class Snooze extends Error {
   constructor(
     readonly delayMs: number,
-    message = `put off for ${delayMs} ms`,
+    message = `snoozed for ${delayMs} ms`,
   ) {
     super(message);
   }
 }
 
-/** Another attempt is at work on a dedup key. Unless the handler catches this, it is put off for a few seconds. */
+/** Another attempt has claimed a dedup key. Unless the handler catches this, the execution is snoozed for 5 seconds. */
 export class KeyBusy extends Snooze {
   constructor(readonly key: string) {
-    super(5_000, `another attempt is at work on the key ${JSON.stringify(key)}`);
+    super(5_000, `another attempt has claimed the key ${JSON.stringify(key)}`);
   }
 }
 
-/** Only after CANCELLED does the handler's outcome still count. */
+/** Why a handler was stopped. The worker still reports the handler's own outcome only after CANCELLED. */
 export type StopReason = "CANCELLED" | "RUN_TIMEOUT" | "LEASE_LOST" | "REPLACED" | "SHUTDOWN";
 
-/** The reason of an execution's signal. */
+/** The reason with which `Execution.signal` aborts. */
 export class ExecutionStopped extends Error {
   constructor(readonly reason: StopReason) {
     super(`the worker has stopped the execution: ${reason}`);
@@ -53,7 +56,10 @@ export class ExecutionStopped extends Error {
 
 export type FailureReport = ReturnType<typeof failureOf>;
 
-/** The fields of a Failure that follow from the thrown value. Its class is its `name` if it has set one. */
+/**
+ * Returns the fields of a Failure message for a thrown value. The error class is the error's `name` if it has set one,
+ * and otherwise the name of its constructor.
+ */
 export function failureOf(thrown: unknown) {
   const classes = new Set<string>();
   if (thrown instanceof Error && thrown.name !== "Error") classes.add(String(thrown.name));
@@ -70,11 +76,14 @@ export function failureOf(thrown: unknown) {
   };
 }
 
-/** The stacks of an error and its causes. Other properties stay out: those of HTTP clients' errors hold credentials. */
+/**
+ * Formats the stack traces of an error and its causes. Other properties are omitted, because the errors of HTTP clients
+ * carry credentials in them.
+ */
 function textOf(thrown: unknown, depth = 0): string {
   if (!isError(thrown)) return inspect(thrown, { depth: 0 });
-  const inner = [thrown.cause, ...(thrown instanceof AggregateError ? thrown.errors.slice(0, MOST_CAUSES) : [])];
-  const causes = depth < MOST_CAUSES ? inner.filter((cause) => cause !== undefined) : [];
+  const inner = [thrown.cause, ...(thrown instanceof AggregateError ? thrown.errors.slice(0, MAX_CAUSES) : [])];
+  const causes = depth < MAX_CAUSES ? inner.filter((cause) => cause !== undefined) : [];
   const frames = String(thrown.stack).match(/^ +at .*/gm) ?? [];
   const own = [`${thrown.name === "Error" ? thrown.constructor.name : thrown.name}: ${thrown.message}`, ...frames];
   return [own.join("\n"), ...causes.map((cause) => textOf(cause, depth + 1))].join("\nCaused by: ");

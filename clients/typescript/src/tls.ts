@@ -1,13 +1,15 @@
-/** Gives the TLS credentials of the options or the environment, and follows the files that the environment names. */
+/**
+ * Supplies the TLS credentials from the options or the environment, and reloads the files that the environment names.
+ */
 
 import { isDeepStrictEqual } from "node:util";
 import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
 import { readNamedFile } from "./token.js";
 
-/** The contents of PEM files. Without an authority, the system's authorities are trusted. */
+/** The contents of PEM files. `authority` is the CA certificate; without it, the system's CAs are trusted. */
 export interface Tls {
-  authority?: Buffer;
+  authority?: Buffer; // released name
   certificate?: Buffer;
   key?: Buffer;
 }
@@ -31,16 +33,17 @@ export function credentialsSource(given: Tls | undefined): () => ChannelCredenti
       const found = read();
       if (!isDeepStrictEqual(found, tls)) [tls, current] = [found, credentialsOf(found)];
     } catch {
-      // The files are being replaced. The last ones serve until the next look.
+      // The files are probably being replaced. The previous credentials stay in use until the next call reads them
+      // again.
     }
     return current;
   };
 }
 
-function credentialsOf({ authority, key, certificate }: Tls): ChannelCredentials {
+function credentialsOf({ authority: ca, key, certificate }: Tls): ChannelCredentials {
   try {
-    return credentials.createSsl(authority, key, certificate);
+    return credentials.createSsl(ca, key, certificate);
   } catch (error) {
-    throw invalid("tls", `needs PEM files, and a key that fits the certificate: ${error}`);
+    throw invalid("tls", `needs PEM files, and a key that matches the certificate: ${error}`);
   }
 }

@@ -1,4 +1,4 @@
-/** Gives the token of the options or the environment, and follows RAFTSCHED_TOKEN_FILE. */
+/** Supplies the token from the options or the environment, and reloads RAFTSCHED_TOKEN_FILE. */
 
 import { readFileSync } from "node:fs";
 import { invalid } from "./errors.js";
@@ -9,7 +9,7 @@ const TOKEN = /^[!-~]*$/;
 
 export function tokenSource(given: string | undefined): () => string {
   let token = (given ?? process.env.RAFTSCHED_TOKEN ?? "").trim();
-  if (!TOKEN.test(token)) throw invalid("token", "must be ASCII characters without blanks");
+  if (!TOKEN.test(token)) throw invalid("token", "must be ASCII characters without spaces");
   const path = process.env[FILE_VARIABLE];
   if (token || given !== undefined || !path) return () => token;
   token = readToken(path);
@@ -20,13 +20,16 @@ export function tokenSource(given: string | undefined): () => string {
     try {
       token = readToken(path);
     } catch {
-      // The file is being replaced. The last token serves until the next look.
+      // The file is probably being replaced. The previous token stays in use until the next read.
     }
     return token;
   };
 }
 
-/** The error leaves the path out, because the variable may hold the secret in place of a path. */
+/**
+ * Reads the file that an environment variable names. The error omits the path, because the variable may have been set
+ * to the secret itself by mistake.
+ */
 export function readNamedFile(variable: string, path: string): Buffer {
   try {
     return readFileSync(path);

@@ -1,10 +1,10 @@
-/** Payloads and results: bytes travel as they are, a string as text, and any other value as JSON. */
+/** Encodes and decodes payloads and results. Bytes are unchanged, a string is text, and any other value is JSON. */
 
 import { PermanentError, ResultTooLarge } from "./failures.js";
 
 const MAX_RESULT_BYTES = 64 << 10;
 
-/** Turns the bytes of a payload or result into a value, or throws. */
+/** RoundRobin the bytes of a payload or result into a value, or throws. */
 export type Decoder<T> = (encoded: Uint8Array) => T;
 
 export const bytes: Decoder<Uint8Array> = (encoded) => encoded;
@@ -12,7 +12,8 @@ export const bytes: Decoder<Uint8Array> = (encoded) => encoded;
 export const text: Decoder<string> = (encoded) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(encoded);
 
 /**
- * Reads JSON; no bytes are `undefined`. Pass a function, such as a schema's `parse`, to check the value too.
+ * Returns a decoder for JSON. Empty input decodes to `undefined`. Pass a function, such as a schema's `parse`, to
+ * validate the value too.
  *
  * @example json<{ name: string }>()
  */
@@ -27,7 +28,7 @@ export function encode(value: unknown): { payload: Uint8Array; contentType: stri
   return { payload: Buffer.from(JSON.stringify(value)), contentType: "application/json" };
 }
 
-/** Throws a PermanentError for a result that the cluster cannot keep. */
+/** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */
 export function encodeResult(value: unknown): Uint8Array {
   let result: Uint8Array;
   try {

@@ -1,12 +1,12 @@
 """The program that the suite runs, once for each language.
 
-`PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. Its grace is GRACE_MS milliseconds.
-It prints `begin ID` when a handler begins. If the cluster refuses it, it prints `error REASON` and exits with 1.
+`PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. GRACE_MS sets its grace period.
+It prints `begin ID` when a handler starts. If the cluster rejects the worker, it prints `error REASON` and exits with 1.
 
 | Handler | Payload | Behaviour |
 |---|---|---|
 | echo | bytes | returns the payload |
-| zeros | a number | returns so many bytes |
+| zeros | a number | returns that many zero bytes |
 | add | {"a", "b"} | returns {"sum"} |
 | describe | | returns its idempotency key, attempt and token, separated by blanks |
 | hold | a path | reports 3 of 10, "holding", until the file exists; prints `stopped ID REASON` if it is stopped |
@@ -15,10 +15,12 @@ It prints `begin ID` when a handler begins. If the cluster refuses it, it prints
 | follow | a step | returns that step's result and "!" |
 | once | {"key", "ms", "failures"} | see below |
 
-`once` claims the key, or else its idempotency key. The work prints `effect KEY`, takes `ms`, and gives
-"LANGUAGE/TOKEN". The handler prints `saw KEY RESULT`, fails its first attempts, and then returns the result.
+`once` claims the dedup key `key`, or its idempotency key if `key` is empty. The deduplicated work prints `effect KEY`,
+sleeps for `ms`, and returns "LANGUAGE/TOKEN". The handler prints `saw KEY RESULT`, fails its first `failures` attempts,
+and then returns the result.
 
-In Go and TypeScript, `fail` also takes "odd". Its error wraps a nil pointer, or an error with "a-secret" in a property.
+In Go and TypeScript, `fail` also accepts "odd". The error then wraps a nil pointer (Go), or an error that has
+"a-secret" in a property (TypeScript).
 
 The programs in Go and TypeScript are clients too, and print `error REASON FIELD` when a call fails:
 

@@ -1,9 +1,12 @@
-/** The clock of sessions. It counts the time in which the machine was suspended, as the cluster does. */
+/**
+ * The monotonic clock for session deadlines. It keeps counting while the machine is suspended, because the session's
+ * TTL in the cluster also keeps running.
+ */
 
 import { uptime } from "node:os";
 
-/** The system's uptime has a resolution of one second on some systems. */
-const LEAST_SUSPENSION_MS = 1_500;
+/** Shorter suspensions are ignored, because some systems report their uptime only in whole seconds. */
+const MIN_SUSPENSION_MS = 1_500;
 
 const uncountedMs = () => uptime() * 1_000 - performance.now();
 const startMs = uncountedMs();
@@ -13,8 +16,11 @@ export function nowMs(): number {
   return performance.now() + suspendedMs;
 }
 
-/** Adds a suspension to the clock. Reading the uptime is too slow for every call of nowMs. */
+/**
+ * Adds the length of any new suspension to the clock. The session calls this on every tick, because reading the
+ * system's uptime is too slow for every call of nowMs.
+ */
 export function noticeSuspension(): void {
   const totalMs = uncountedMs() - startMs;
-  if (totalMs - suspendedMs > LEAST_SUSPENSION_MS) suspendedMs = totalMs;
+  if (totalMs - suspendedMs > MIN_SUSPENSION_MS) suspendedMs = totalMs;
 }

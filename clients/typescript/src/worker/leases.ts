@@ -1,4 +1,4 @@
-/** A worker's executions, from their arrival until the cluster has confirmed their outcome. */
+/** Tracks and runs a worker's executions, from their arrival until the cluster has confirmed their outcome. */
 
 import type { Client } from "../client.js";
 import { type AttemptState, Execution } from "../execution.js";
@@ -10,12 +10,15 @@ import {
   type ProgressReport,
 } from "../gen/raftsched/v1/worker_pb.js";
 import { encodeResult } from "../values.js";
+import { type AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { nowMs } from "./clock.js";
-import { MOST_PER_MESSAGE, type Outbox } from "./outbox.js";
 import type { Stream } from "./stream.js";
 
 const PROGRESS_INTERVAL_MS = 1_000;
-/** A batch that a cancel has overtaken arrives within this time, or never. */
+/**
+ * A cancel can arrive before its lease, on another stream. The worker remembers it for this long, after which the
+ * LeaseBatch can no longer arrive.
+ */
 const DECLINED_FOR_MS = 300_000;
 const UNKNOWN_HANDLER_DELAY_MS = 5_000;
 const STOP_REASONS: Partial<Record<CancelReason, StopReason>> = {
@@ -40,11 +43,11 @@ class Lease implements AttemptState {
   readonly execution: Execution;
   readonly payload: Uint8Array;
   readonly deadlineMs: number;
-  /** By the wall clock; 0 until the handler begins. */
+  /** When the handler started, by the wall clock, or 0 if it has not started. */
   startedMs = 0;
-  /** The outcome is reported, or no longer counts. */
+  /** Whether the outcome is in the ack buffer, or the lease was abandoned. */
   ended = false;
-  /** The stream that carried Started. */
+  /** The stream on which the Started message was sent, if it has been sent. */
   startedOver?: Stream;
   progress?: ProgressReport;
   sentProgress?: ProgressReport;
@@ -61,28 +64,37 @@ class Lease implements AttemptState {
   }
 }
 
-/** Keeps a token in the heartbeats while any of its executions is held. */
+/**
+ * The executions that were leased under one fencing token. Heartbeats list the token while `held`, the number of its
+ * executions that the worker still tracks, is above zero.
+ */
 interface Batch {
   held: number;
-  /** The executions that were given back, and the stream that carried the news. */
+  /**
+   * The executions that the worker has returned to the cluster without running them. `releasedOver` is the stream on
+   * which the Release message was sent, if it has been sent.
+   */
   released: bigint[];
   releasedOver?: Stream;
 }
 
 export class Leases {
-  /** The handlers that have not returned, also those whose lease is over. */
+  /** The number of handlers that have not returned, including those whose lease has ended. */
   running = 0;
-  /** Empty, unless the session waits for a renewal or more has arrived than was asked for. */
+  /**
+   * The leases whose handlers have not started. It is empty unless the session awaits a renewal, or more executions
+   * have arrived than there are free slots.
+   */
   #waiting: Lease[] = [];
   readonly #byId = new Map<bigint, Lease>();
   readonly #batches = new Map<bigint, Batch>();
-  /** The leases that a cancel has overtaken, as "token/id", each with the time of that cancel. */
+  /** The leases that were cancelled before their handlers started, as "token/id", each with the time of the cancel. */
   readonly #declined = new Map<string, number>();
 
   constructor(
     private readonly settings: Settings,
     private readonly client: Client,
-    private readonly outbox: Outbox,
+    private readonly ackBuffer: AckBuffer,
     private readonly onHandlerEnd: () => void,
   ) {}
 
@@ -113,7 +125,7 @@ export class Leases {
     }
   }
 
-  /** Returns whether the handler has begun. */
+  /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
   onCancel({ token, executionId, question, reason }: CancelExecution): boolean {
     const found = this.#byId.get(executionId);
     const lease = found?.execution.token === token ? found : undefined;
@@ -142,19 +154,22 @@ export class Leases {
     }
   }
 
-  /** Abandons all leases, and returns whether there were any. Outcomes are still reported. */
+  /** Abandons all open leases, and returns whether there were any. Outcomes in the ack buffer are still sent. */
   drop(reason: StopReason): boolean {
     this.#waiting = [];
     return [...this.#byId.values()].filter((lease) => this.#abandon(lease, reason)).length > 0;
   }
 
-  /** Forgets everything of a session that the cluster has ended. */
+  /** Stops all handlers and forgets all leases, after the cluster has ended the session. */
   clear(): void {
     this.drop("LEASE_LOST");
     for (const map of [this.#byId, this.#batches, this.#declined]) map.clear();
   }
 
-  /** Gives executions back, again if their stream has ended. Forgets the batches that have nothing left. */
+  /**
+   * Sends the pending Release messages, and repeats those whose stream has ended. Forgets the batches that hold no more
+   * executions.
+   */
   sendReleases(streams: readonly Stream[]): void {
     const stream = streams.find(({ usable }) => usable);
     const leases = [];
@@ -168,12 +183,15 @@ export class Leases {
     if (leases.length) stream?.send({ case: "release", value: { leases } });
   }
 
-  /** Looks after the running handlers: their timeouts, their progress, and Started. */
+  /**
+   * Enforces the run timeouts of running handlers, queues their progress reports, and sends Started for those that have
+   * run for `startedAfterMs`.
+   */
   check(streams: readonly Stream[], startedAfterMs: number): void {
     const now = nowMs();
     for (const [key, sinceMs] of this.#declined) if (now - sinceMs > DECLINED_FOR_MS) this.#declined.delete(key);
     const stream = streams.find(({ usable }) => usable);
-    // Handlers that began within the same 10 ms share a message, and its time.
+    // Handlers that started within the same 10 ms are reported in one message, with one start time.
     const started = new Map<number, { token: bigint; executionIds: bigint[] }[]>();
     for (const lease of this.#byId.values()) {
       if (lease.startedMs && now >= lease.deadlineMs) this.#finish(lease, {});
@@ -181,7 +199,7 @@ export class Leases {
       if (lease.progress !== lease.sentProgress && now >= lease.progressDueMs) {
         lease.sentProgress = lease.progress;
         lease.progressDueMs = now + PROGRESS_INTERVAL_MS;
-        this.outbox.add({ ...lease.key, progress: lease.progress });
+        this.ackBuffer.add({ ...lease.key, progress: lease.progress });
       }
       if (!streams.includes(lease.startedOver as Stream) && Date.now() - lease.startedMs >= startedAfterMs) {
         lease.startedOver = stream;
@@ -194,7 +212,7 @@ export class Leases {
       while (stream && all.length) {
         stream.send({
           case: "started",
-          value: { leases: all.splice(0, MOST_PER_MESSAGE), startedMs: BigInt(startedMs) },
+          value: { leases: all.splice(0, MAX_PER_MESSAGE), startedMs: BigInt(startedMs) },
         });
       }
     }
@@ -219,7 +237,7 @@ export class Leases {
     return encodeResult(await handler(payload, execution));
   }
 
-  /** Reports the outcome, unless the lease has ended before. */
+  /** Adds an attempt's outcome to the ack buffer, unless the lease has already ended. */
   #finish(lease: Lease, { result, thrown }: { result?: Uint8Array; thrown?: unknown }): void {
     if (lease.ended) return;
     lease.ended = true;
@@ -234,10 +252,10 @@ export class Leases {
     }
     const times = { startedMs: BigInt(lease.startedMs), endedMs: BigInt(Date.now()) };
     const outcome = { ...times, result, failure, confirmed: () => this.#forget(lease) };
-    this.outbox.add({ ...lease.key, progress: lease.progress, outcome });
+    this.ackBuffer.add({ ...lease.key, progress: lease.progress, outcome });
   }
 
-  /** Ends a lease without a report, and returns whether it was still open. */
+  /** Ends a lease and stops its handler, without reporting an outcome. Returns false if the lease had already ended. */
   #abandon(lease: Lease, reason: StopReason): boolean {
     if (lease.ended) return false;
     lease.ended = true;

@@ -21,13 +21,16 @@ export interface Heartbeat {
 }
 
 export class Stream {
-  /** The node has renewed the session, so it reaches a quorum. */
-  proven = false;
-  /** Credit, in totals since the stream began. */
+  /** Whether the node has renewed the session, which shows that it can reach a quorum. */
+  renewed = false;
+  /**
+   * Credit, as running totals since the stream opened: the executions that the worker is willing to take (`granted`),
+   * the total that it last sent to the node (`announced`), and the executions that have arrived (`received`).
+   */
   granted = 0;
   announced = 0;
   received = 0;
-  /** The heartbeats without an answer. */
+  /** The heartbeats that the node has not confirmed yet. */
   heartbeats: Heartbeat[] = [];
   /** Resolves after the last message, with the error if there is one. */
   readonly ended: Promise<RaftschedError | undefined>;
@@ -35,28 +38,28 @@ export class Stream {
   #closing = false;
   #dropped = false;
 
-  /** Each stream has a new connection, since the last may have gone silent. */
+  /** Opens the stream on a new connection, because the previous connection may be dead. */
   constructor(dialer: Dialer, address: string, receive: (message: Incoming) => void) {
     const metadata = dialer.metadata();
     const channel = dialer.dial(address);
     this.#call = channel.makeBidiStreamRequest(pathOf(WorkerService.method.connect), serialize, deserialize, metadata);
-    // The status tells of every error.
+    // Error events are ignored, because the status event reports the same errors.
     this.#call.on("data", receive).on("error", () => {});
     this.ended = new Promise((resolve) => {
       this.#call.on("status", (result: StatusObject) => {
         this.#closing = true;
         channel.close();
         const error = this.#dropped
-          ? new RaftschedError(status.UNAVAILABLE, "UNAVAILABLE", "no answer")
+          ? new RaftschedError(status.UNAVAILABLE, "UNAVAILABLE", "no response")
           : fromRpc(result);
-        // Messages that came with the status are still in the call's buffer.
+        // Resolving is deferred, because messages that arrived with the status are still in the call's buffer.
         setImmediate(resolve, result.code === status.OK ? undefined : error);
       });
     });
   }
 
   get usable(): boolean {
-    return this.proven && !this.#closing;
+    return this.renewed && !this.#closing;
   }
 
   get credit(): number {
@@ -67,7 +70,7 @@ export class Stream {
     if (!this.#closing) this.#call.write(message);
   }
 
-  /** Ends the worker's side after the queued messages. The node's last answers still arrive. */
+  /** Half-closes the stream after the queued messages. The node's remaining responses still arrive. */
   closeSend(): void {
     if (!this.#closing) this.#call.end();
     this.#closing = true;
@@ -79,13 +82,13 @@ export class Stream {
   }
 }
 
-/** Hands out the usable streams in turn. */
-export class Turns {
-  #turn = 0;
+/** Picks the usable streams in round-robin order. */
+export class RoundRobin {
+  #cursor = 0;
 
   next(streams: readonly Stream[]): Stream | undefined {
     const usable = streams.filter((stream) => stream.usable);
-    return usable[this.#turn++ % usable.length];
+    return usable[this.#cursor++ % usable.length];
   }
 }
 

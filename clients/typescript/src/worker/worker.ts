@@ -1,4 +1,4 @@
-/** The worker as programs see it: its options, its handlers, and its run. */
+/** The public Worker class: its options, the registration of handlers, and `run`. */
 
 import { hostname } from "node:os";
 import { type Config, checkedMs } from "../config.js";
@@ -14,13 +14,13 @@ export type { Logger };
 export interface WorkerOptions extends Config {
   /** The queues to take executions from. Default: "default". */
   queues?: readonly string[];
-  /** The most handlers that run at once. Default: 100. */
+  /** The maximum number of handlers that run at once. Default: 100. */
   concurrency?: number;
   /** The name in the cluster's status and in attempts. Default: the host name and process id. */
   name?: string;
   /** The time that handlers get to finish when the worker stops. Default: 30,000. */
   graceMs?: number;
-  /** Gets failed attempts and lost connections. Default: the console. */
+  /** Logs failed attempts and lost connections. Default: the console. */
   logger?: Logger;
 }
 
@@ -33,7 +33,7 @@ export class Worker {
   constructor(options: WorkerOptions = {}) {
     const { queues = ["default"], concurrency = 100, graceMs = 30_000, logger = console } = options;
     if (!Number.isInteger(concurrency) || concurrency < 1)
-      throw invalid("concurrency", "must be a whole number from 1 on");
+      throw invalid("concurrency", "must be a whole number of at least 1");
     this.#config = options;
     this.#settings = {
       queues: [...queues],
@@ -46,11 +46,11 @@ export class Worker {
   }
 
   /**
-   * Registers the function for jobs with this handler name. `decode` is `json()`, `text` or `bytes`, and a payload that
-   * it refuses fails for good. The function's result is kept: bytes and strings as they are, any other value as JSON.
+   * Registers the function for jobs with this handler name. `decode` is `json()`, `text` or `bytes`. If it throws, the
+   * execution fails permanently. The function's result is stored: bytes and strings unchanged, any other value as JSON.
    *
-   * A thrown error fails the attempt, and the job's retry policy decides on the next. The function should end soon
-   * after `execution.signal` aborts, and must not block the event loop for seconds, or the worker loses its leases.
+   * A thrown error fails the attempt, and the job's retry policy decides whether to retry. The function should end soon
+   * after `execution.signal` aborts. It must not block the event loop for seconds, or the worker loses its leases.
    */
   handle<T>(name: string, decode: Decoder<T>, handler: (payload: T, execution: Execution) => unknown): this {
     if (this.#handlers.has(name)) throw invalid("name", `the handler "${name}" is registered twice`);
@@ -67,15 +67,16 @@ export class Worker {
   }
 
   /**
-   * Serves until the signal aborts, or without one until SIGINT or SIGTERM. It then lets the running handlers finish,
-   * and reports their outcomes. The worker outlasts nodes that are down, and rejects if its first session is refused.
+   * Runs handlers until the signal aborts or, if there is no signal, until SIGINT or SIGTERM. It then lets the running
+   * handlers finish, and reports their outcomes. The worker keeps reconnecting while nodes are down. The promise
+   * rejects if the cluster refuses the worker's first session.
    */
   async run(signal?: AbortSignal): Promise<void> {
     if (!this.#handlers.size) throw invalid("handlers", "call handle before run");
     const session = new Session(this.#config, this.#settings);
     if (signal) return session.serve(signal);
     const terminated = new AbortController();
-    // Without these listeners, a second SIGINT or SIGTERM ends the process at once.
+    // The first signal removes the listeners, so that a second SIGINT or SIGTERM ends the process immediately.
     const stop = () => {
       process.off("SIGINT", stop).off("SIGTERM", stop);
       terminated.abort();

@@ -27,7 +27,7 @@ public final class Example {
               .setPayload(ByteString.copyFromUtf8("sales"))
               .setCron(Cron.newBuilder().setExpression("0 2 * * *").setTimeZone("Europe/Berlin"));
 
-      // The same request id makes one job, however often the request is sent.
+      // Requests with the same request id create only one job, however often they are sent.
       var request = CreateJobRequest.newBuilder().setJob(report).setRequestId(UUID.randomUUID().toString());
       var job = jobs.createJob(request.build()).getJob();
       System.out.println("created: " + job.getState());
@@ -45,7 +45,7 @@ public final class Example {
     }
   }
 
-  /** A reason of docs/errors.md, or else the status code. */
+  /** Returns the error's reason, as listed in docs/errors.md, or the name of its gRPC status code if it has none. */
   private static String reasonOf(StatusRuntimeException error) throws InvalidProtocolBufferException {
     for (var detail : StatusProto.fromThrowable(error).getDetailsList()) {
       if (detail.is(ErrorInfo.class)) {

@@ -1,18 +1,18 @@
-/** Sends outcomes and progress until a node has confirmed them. */
+/** The ack buffer: holds outcomes and progress reports, and resends them until a node has confirmed them. */
 
 import type { FailureReport } from "../failures.js";
 import type { Confirm, ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
-import { type Stream, Turns } from "./stream.js";
+import { RoundRobin, type Stream } from "./stream.js";
 
-/** A heartbeat cannot overtake data, so messages stay small and few are unconfirmed on a stream. */
+/** A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream. */
 const MESSAGE_BYTES = 32 << 10;
-export const MOST_PER_MESSAGE = 1_000;
-const MOST_UNCONFIRMED = 8;
+export const MAX_PER_MESSAGE = 1_000;
+const MAX_UNCONFIRMED = 8;
 const CONFIRM_TIMEOUT_MS = 6_000;
 const RETRY_PAUSE_MS = 100;
 
-/** The outcome of an attempt, or only its progress. */
+/** The outcome of an attempt. Without `outcome`, it is only a progress report. */
 export interface Report {
   token: bigint;
   executionId: bigint;
@@ -26,10 +26,10 @@ interface Sent {
   sentMs: number;
 }
 
-export class Outbox {
+export class AckBuffer {
   #unsent: Report[] = [];
   readonly #unconfirmed = new Map<bigint, Sent>();
-  readonly #turns = new Turns();
+  readonly #roundRobin = new RoundRobin();
   #sequence = 0n;
   #pausedUntilMs = 0;
 
@@ -46,15 +46,15 @@ export class Outbox {
     this.#unconfirmed.clear();
   }
 
-  /** Sends new reports, and those whose stream has ended or stayed silent. */
+  /** Sends the new reports, and resends those whose stream has ended or whose confirmation has timed out. */
   flush(streams: readonly Stream[]): void {
     for (const [sequence, { stream, sentMs }] of this.#unconfirmed) {
-      if (!streams.includes(stream) || nowMs() - sentMs > CONFIRM_TIMEOUT_MS) this.#takeBack(sequence);
+      if (!streams.includes(stream) || nowMs() - sentMs > CONFIRM_TIMEOUT_MS) this.#requeue(sequence);
     }
     while (this.#unsent.length && nowMs() >= this.#pausedUntilMs) {
       const sent = [...this.#unconfirmed.values()];
-      const hasRoom = (stream: Stream) => sent.filter((one) => one.stream === stream).length < MOST_UNCONFIRMED;
-      const stream = this.#turns.next(streams.filter(hasRoom));
+      const hasCapacity = (stream: Stream) => sent.filter((one) => one.stream === stream).length < MAX_UNCONFIRMED;
+      const stream = this.#roundRobin.next(streams.filter(hasCapacity));
       if (!stream) return;
       const reports = this.#take();
       this.#unconfirmed.set(++this.#sequence, { reports, stream, sentMs: nowMs() });
@@ -64,26 +64,29 @@ export class Outbox {
 
   onConfirm({ sequence, retry }: Confirm): void {
     if (retry) {
-      this.#takeBack(sequence);
+      this.#requeue(sequence);
       this.#pausedUntilMs = nowMs() + RETRY_PAUSE_MS;
     }
     for (const { outcome } of this.#unconfirmed.get(sequence)?.reports ?? []) outcome?.confirmed();
     this.#unconfirmed.delete(sequence);
   }
 
-  #takeBack(sequence: bigint): void {
+  #requeue(sequence: bigint): void {
     this.#unsent = [...(this.#unconfirmed.get(sequence)?.reports ?? []), ...this.#unsent];
     this.#unconfirmed.delete(sequence);
   }
 
-  /** Removes the reports for one message: failures, or else others, as the oldest report decides. */
+  /**
+   * Removes the reports for one message from the buffer. A Fail message carries only failures, and an Ack message only
+   * successes and progress. The oldest report decides which kind is taken.
+   */
   #take(): Report[] {
     const failures = Boolean(this.#unsent[0]?.outcome?.failure);
     const taken: Report[] = [];
     let bytes = 0;
     this.#unsent = this.#unsent.filter((report) => {
       const { outcome, progress } = report;
-      if (Boolean(outcome?.failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MOST_PER_MESSAGE)
+      if (Boolean(outcome?.failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE)
         return true;
       for (const part of [outcome?.result, outcome?.failure?.error, progress?.value, progress?.message]) {
         bytes += part?.length ?? 0;

@@ -8,23 +8,24 @@ import (
 )
 
 const (
-	// A heartbeat cannot overtake data, so messages stay small and few are unconfirmed on a stream.
-	reportBytes     = 32 << 10
-	mostReports     = 1000
-	mostUnconfirmed = 8
-	confirmTimeout  = 6 * time.Second
-	retryPause      = 100 * time.Millisecond
+	// A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream.
+	reportBytes    = 32 << 10
+	maxReports     = 1000
+	maxUnconfirmed = 8
+	confirmTimeout = 6 * time.Second
+	retryPause     = 100 * time.Millisecond
 )
 
-// outbox holds a session's reports until a node has confirmed them.
-type outbox struct {
+// ackBuffer holds the reports that have yet to be sent. Sent reports stay in stream.unconfirmed until a node confirms
+// them, and return to the buffer if it does not.
+type ackBuffer struct {
 	unsent   []*report
 	sequence uint64
-	// Nothing is sent before this uptime, after a node has asked for a retry.
+	// pausedUntil is the uptime before which nothing is sent, because a node has asked for a retry.
 	pausedUntil time.Duration
 }
 
-// report is the outcome of an attempt, or only its progress if ended is zero.
+// report is the outcome of an attempt. If ended is zero, it is only a progress report.
 type report struct {
 	lease    *lease
 	ended    time.Time
@@ -44,8 +45,8 @@ func (s *session) allConfirmed() bool {
 
 func (s *session) sendReports() {
 	for full := 0; len(s.unsent) > 0 && full < len(s.streams) && uptime() >= s.pausedUntil; {
-		stream := s.nextStream(&s.reportTurn)
-		if stream == nil || len(stream.unconfirmed) >= mostUnconfirmed {
+		stream := s.nextStream(&s.reportCursor)
+		if stream == nil || len(stream.unconfirmed) >= maxUnconfirmed {
 			full++
 			continue
 		}
@@ -56,11 +57,12 @@ func (s *session) sendReports() {
 	}
 }
 
-// takeReports removes the reports for one message: failures, or else others, as the oldest report decides.
+// takeReports removes the reports for one message from the buffer. A Fail message carries only failures, and an Ack
+// message only successes and progress. The oldest report decides which kind is taken.
 func (s *session) takeReports() (taken []*report) {
 	failures, bytes := s.unsent[0].failure != nil, 0
 	s.unsent = slices.DeleteFunc(s.unsent, func(r *report) bool {
-		if (r.failure != nil) != failures || bytes >= reportBytes || len(taken) == mostReports {
+		if (r.failure != nil) != failures || bytes >= reportBytes || len(taken) == maxReports {
 			return false
 		}
 		bytes += len(r.result) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
@@ -117,8 +119,8 @@ func (s *session) onConfirm(st *stream, confirm *pb.Confirm) {
 	}
 }
 
-// takeBackReports has the reports sent again that went out over the stream up to that uptime.
-func (s *session) takeBackReports(st *stream, sentUntil time.Duration) {
+// requeueReports returns unconfirmed reports to the ack buffer, if they were sent on the stream at or before sentUntil.
+func (s *session) requeueReports(st *stream, sentUntil time.Duration) {
 	for sequence, message := range st.unconfirmed {
 		if message.sent <= sentUntil {
 			delete(st.unconfirmed, sequence)
