@@ -43,10 +43,10 @@ class Trial:
         Half of the jobs share a dedup key with two other jobs. The rest fail twice, so their three attempts share the
         default key.
         """
-        draw = random.Random(self.seed)
+        rng = random.Random(self.seed)
         for step in itertools.takewhile(lambda _: time.monotonic() < until_s, itertools.count()):
             keys = [f"shared-{step}", ""] * (JOBS_PER_STEP // 2)
-            orders = [{"key": key, "ms": draw.choice((0, 20, 300)), "failures": 0 if key else 2} for key in keys]
+            orders = [{"key": key, "ms": rng.choice((0, 20, 300)), "failures": 0 if key else 2} for key in keys]
             retry = RetryPolicy(max_attempts=50)
             specs = [JobSpec("once", payload=order, queue="conformance", retry=retry) for order in orders]
             self.keys.update(zip(await client.create_many(specs), keys, strict=True))
@@ -57,17 +57,17 @@ class Trial:
 
         The sleeps randomize the faults' timing.
         """
-        draw = random.Random(self.seed)
+        rng = random.Random(self.seed)
         while time.monotonic() < until_s:
-            for victim in draw.sample(["leader", "follower", *builds.LANGUAGES], 5):
-                time.sleep(draw.uniform(1, 4))
+            for victim in rng.sample(["leader", "follower", *builds.LANGUAGES], 5):
+                time.sleep(rng.uniform(1, 4))
                 leader = self.cluster.leader()
-                nodes = {"leader": leader, "follower": draw.choice(sorted(set(self.cluster.nodes) - {leader}))}
+                nodes = {"leader": leader, "follower": rng.choice(sorted(set(self.cluster.nodes) - {leader}))}
                 process = self.cluster.nodes[nodes[victim]] if victim in nodes else self.cluster.workers[victim]
                 process.require_alive()
                 process.kill()
                 self.faults[victim] += 1
-                time.sleep(draw.uniform(0.5, 3))
+                time.sleep(rng.uniform(0.5, 3))
                 process.start()
                 self.cluster.wait_serving()
 
@@ -91,13 +91,13 @@ class Trial:
             if status := worker.terminate():
                 problems.append(f"the {name} worker ended with {status} after SIGTERM")
         self.cluster.wait_equal_digests()
-        return problems + self.judge_keys(results)
+        return problems + self.check_keys(results)
 
-    def judge_keys(self, results: dict[int, str]) -> list[str]:
+    def check_keys(self, results: dict[int, str]) -> list[str]:
         """Returns the violations of deduplication in the workers' logs, and prints a summary of the trial."""
         seen: dict[str, set[str]] = collections.defaultdict(set)
         # Counts reads by the kind of key, the language that completed the key, and the language that read it.
-        handovers: collections.Counter[tuple[str, str, str]] = collections.Counter()
+        reads: collections.Counter[tuple[str, str, str]] = collections.Counter()
         effects = 0
         for language, worker in self.cluster.workers.items():
             for word, *rest in filter(None, map(str.split, worker.log_path.read_text(errors="replace").splitlines())):
@@ -107,7 +107,7 @@ class Trial:
                     # A default key is reduced to its job id, so that a language that formats the rest differently is
                     # detected.
                     seen[key.partition("@")[0]].add(result)
-                    handovers["default" if "@" in key else "shared", result.partition("/")[0], language] += 1
+                    reads["default" if "@" in key else "shared", result.partition("/")[0], language] += 1
         problems = [
             f"job {job_id} returned {result}, and the attempts on its key saw {sorted(saw)}"
             for job_id, result in results.items()
@@ -116,10 +116,10 @@ class Trial:
         wanted = [
             (kind, *pair) for kind in ("default", "shared") for pair in itertools.permutations(builds.LANGUAGES, 2)
         ]
-        problems += ["too short: no {} key went from {} to {}".format(*one) for one in wanted if not handovers[one]]
+        problems += ["too short: no {} key went from {} to {}".format(*one) for one in wanted if not reads[one]]
         print(f"kills: {', '.join(f'{victim} {count}' for victim, count in sorted(self.faults.items()))}")
         print(f"{len(results):,} of {len(self.keys):,} jobs have succeeded, on {len(seen):,} keys")
-        print(f"{sum(handovers[one] for one in wanted):,} attempts found a key done by another language")
+        print(f"{sum(reads[one] for one in wanted):,} attempts found a key done by another language")
         print(f"{effects - len(seen):,} effects were begun again, after an attempt had ended before completing its key")
         return problems
 

@@ -24,7 +24,7 @@ PROGRAMS = Path(__file__).parent / "programs"
 HOME = Path(sys.prefix) / "conformance"
 _CLONE_IN_README = "/path/to/the/clone"
 # These flags save a third of the compilers' time. With -trimpath, Go's cache serves every copy of the clone.
-_CHEAP_BUILDS = {
+_FAST_BUILD_ENVIRONMENT = {
     "GOFLAGS": "-buildvcs=false -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-w",
     "CGO_ENABLED": "0",
     "MAVEN_OPTS": f"{os.environ.get('MAVEN_OPTS', '')} -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
@@ -37,7 +37,7 @@ _CHEAP_BUILDS = {
 
 def shell(script: str, directory: Path, **environment: str) -> str:
     """Runs a bash script and returns its output. Raises AssertionError if the script fails."""
-    environment = {**os.environ, **_CHEAP_BUILDS, **environment}
+    environment = {**os.environ, **_FAST_BUILD_ENVIRONMENT, **environment}
     done = subprocess.run(["bash", "-ec", script], cwd=directory, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
     return done.stdout
@@ -66,7 +66,7 @@ def typescript_project() -> Path:
         shutil.copy(PROGRAMS / "main.ts", directory)
         shell("npx tsc --strict --module nodenext --types node --skipLibCheck main.ts", directory)
 
-    return _once("typescript", build, "proto", "clients/typescript", "tests/conformance/programs/main.ts")
+    return _build_cached("typescript", build, "proto", "clients/typescript", "tests/conformance/programs/main.ts")
 
 
 def go_project() -> Path:
@@ -82,7 +82,7 @@ def go_project() -> Path:
         shutil.copy(PROGRAMS / "main.go", directory / "suite")
         shell("go build -o program ./suite", directory)
 
-    return _once("go", build, "clients/go", "tests/conformance/programs/main.go")
+    return _build_cached("go", build, "clients/go", "tests/conformance/programs/main.go")
 
 
 def clone_with_tools(directory: Path) -> Path:
@@ -102,19 +102,21 @@ def _install(language: str, directory: Path, file_name: str, tag: str) -> None:
 
 
 @functools.cache
-def _sources(*places: str) -> list[Path]:
-    return sorted(path for path in PATHS if any(path.is_relative_to(ROOT / one) for one in places) and path.is_file())
+def _sources(*directories: str) -> list[Path]:
+    return sorted(
+        path for path in PATHS if any(path.is_relative_to(ROOT / one) for one in directories) and path.is_file()
+    )
 
 
-def _copy(clone: Path, *places: str) -> None:
-    for path in _sources(*places):
+def _copy(clone: Path, *directories: str) -> None:
+    for path in _sources(*directories):
         target = clone / path.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, target)
 
 
-def _once(name: str, build: Callable[[Path], None], *places: str) -> Path:
-    digest = hashlib.sha256(b"".join(path.read_bytes() for path in [Path(__file__), *_sources(*places)]))
+def _build_cached(name: str, build: Callable[[Path], None], *directories: str) -> Path:
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in [Path(__file__), *_sources(*directories)]))
     home = HOME / name
     stamp = home / digest.hexdigest()
     HOME.mkdir(exist_ok=True)
@@ -122,7 +124,7 @@ def _once(name: str, build: Callable[[Path], None], *places: str) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists():
             shutil.rmtree(home, ignore_errors=True)
-            _copy(home / "clone", *places)
+            _copy(home / "clone", *directories)
             (home / "hello").mkdir()
             build(home / "hello")
             stamp.touch()

@@ -11,14 +11,14 @@ from tests.conformance.running import output
 from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
 from tests.waiting import DEADLINE_S
 
-PATIENT = ("create", "nightly", str(int(DEADLINE_S * 1000)))
+CREATE_WITH_LONG_TIMEOUT = ("create", "nightly", str(int(DEADLINE_S * 1000)))
 
 
-def nowhere() -> str:
+def unused_address() -> str:
     return f"127.0.0.1:{free_ports(1)[0]}"
 
 
-async def test_a_change_is_repeated_over_all_nodes_under_one_id_and_then_read(sdk: list[str]) -> None:
+async def test_a_write_is_retried_on_all_nodes_with_one_request_id(sdk: list[str]) -> None:
     async with JobsNode() as first, JobsNode() as second:
         second.jobs, second.script = first.jobs, first.script
         first.index = second.index = 40
@@ -28,7 +28,9 @@ async def test_a_change_is_repeated_over_all_nodes_under_one_id_and_then_read(sd
             refusal(StatusCode.FAILED_PRECONDITION, "LEADER_NOT_READY"),
             hang,
         ]
-        assert await output([*sdk, *PATIENT], [first.address, nowhere(), second.address]) == ["1 nightly"]
+        assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [first.address, unused_address(), second.address]) == [
+            "1 nightly"
+        ]
         requests = first.requests + second.requests
         creates = [request for request in requests if request.DESCRIPTOR.name == "CreateJobRequest"]
         assert len(creates) >= 5
@@ -43,15 +45,15 @@ async def test_a_change_is_repeated_over_all_nodes_under_one_id_and_then_read(sd
     ("code", "reason", "field"),
     [(StatusCode.INVALID_ARGUMENT, "INVALID_FIELD", "job.cron"), (StatusCode.RESOURCE_EXHAUSTED, "DISK_FULL", "")],
 )
-async def test_a_refusal_is_typed_and_not_repeated(sdk: list[str], code: StatusCode, reason: str, field: str) -> None:
+async def test_a_rejection_is_typed_and_not_retried(sdk: list[str], code: StatusCode, reason: str, field: str) -> None:
     async with JobsNode() as node:
         node.script.append(refusal(code, reason, field=field))
-        assert await output([*sdk, *PATIENT], [node.address]) == [f"error {reason} {field}".strip()]
+        assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [node.address]) == [f"error {reason} {field}".strip()]
         assert len(node.requests) == 1
 
 
-async def test_a_change_that_runs_out_of_time_says_whether_it_may_have_arrived(sdk: list[str]) -> None:
-    assert await output([*sdk, "create", "nightly", "1500"], [nowhere()]) == ["error UNAVAILABLE"]
+async def test_a_timed_out_write_reports_whether_it_may_have_arrived(sdk: list[str]) -> None:
+    assert await output([*sdk, "create", "nightly", "1500"], [unused_address()]) == ["error UNAVAILABLE"]
     async with JobsNode() as node:
         node.script.append(hang)
         assert await output([*sdk, "create", "nightly", "2500"], [node.address]) == ["error OUTCOME_UNKNOWN"]
@@ -67,13 +69,17 @@ async def test_the_token_and_the_caller_come_from_the_environment(sdk: list[str]
     async with JobsNode() as node:
         node.script.append(note)
         variables = {"RAFTSCHED_TOKEN_FILE": str(tmp_path / "token"), "RAFTSCHED_CALLER": "Zoë"}
-        assert await output([*sdk, *PATIENT], [node.address], http_proxy=f"http://{nowhere()}", **variables)
+        assert await output(
+            [*sdk, *CREATE_WITH_LONG_TIMEOUT], [node.address], http_proxy=f"http://{unused_address()}", **variables
+        )
     assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == ("Bearer secret", "Zo%C3%AB")
 
 
 @pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_AUTHORITY"])
-async def test_a_wrong_variable_is_named(sdk: list[str], variable: str) -> None:
-    assert await output([*sdk, *PATIENT], [nowhere()], **{variable: "nothing"}) == [f"error INVALID_FIELD {variable}"]
+async def test_the_error_names_an_invalid_variable(sdk: list[str], variable: str) -> None:
+    assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [unused_address()], **{variable: "nothing"}) == [
+        f"error INVALID_FIELD {variable}"
+    ]
 
 
 @pytest.mark.parametrize("variable", ["RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_KEY"])
@@ -81,7 +87,7 @@ async def test_a_secret_in_place_of_a_path_is_not_shown(
     sdk: list[str], variable: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     variables = {"RAFTSCHED_TLS_CERTIFICATE": __file__, "RAFTSCHED_TLS_KEY": __file__} if "TLS" in variable else {}
-    lines = await output([*sdk, *PATIENT], [nowhere()], **variables | {variable: "a-secret"})
+    lines = await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [unused_address()], **variables | {variable: "a-secret"})
     assert lines == [f"error INVALID_FIELD {variable}"]
     log = capfd.readouterr().err
     assert "must name a file that can be read" in log

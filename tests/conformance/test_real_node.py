@@ -25,7 +25,7 @@ _numbers = itertools.count()
 
 
 @dataclass
-class Guarded:
+class SecuredCluster:
     nodes: list[str]
     certs: Path
 
@@ -40,9 +40,9 @@ class Guarded:
 
 
 @pytest.fixture(scope="session")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
     directory = tmp_path_factory.mktemp("guarded")
-    place = Guarded([], directory / "certs")
+    place = SecuredCluster([], directory / "certs")
     place.make_certificates()
     (directory / "token").write_text(ADMIN_TOKEN)
     access = {"RAFTSCHED_AUTH_ENFORCE": "true", "RAFTSCHED_AUTH_ADMIN_TOKEN_FILE": str(directory / "token")}
@@ -56,9 +56,9 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
 
 
 @pytest.fixture
-async def admin(guarded: Guarded) -> AsyncIterator[Client]:
-    files = TlsFiles(*guarded.tls().values())
-    async with Client(guarded.nodes, credentials=files, token=ADMIN_TOKEN, timeout_s=DEADLINE_S) as client:
+async def admin(secured: SecuredCluster) -> AsyncIterator[Client]:
+    files = TlsFiles(*secured.tls().values())
+    async with Client(secured.nodes, credentials=files, token=ADMIN_TOKEN, timeout_s=DEADLINE_S) as client:
         yield client
 
 
@@ -75,11 +75,13 @@ async def new_token(admin: Client, role: Role, name: str = "") -> str:
     return await eventually(created, "a token")
 
 
-async def test_each_kind_of_call_and_a_worker_get_through(sdk: list[str], guarded: Guarded, admin: Client) -> None:
+async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
+    sdk: list[str], secured: SecuredCluster, admin: Client
+) -> None:
     for_worker, for_client = await new_token(admin, Role.WORKER), await new_token(admin, Role.EDITOR)
-    async with running([*sdk, "worker"], guarded.nodes, RAFTSCHED_TOKEN=for_worker, **guarded.tls()):
+    async with running([*sdk, "worker"], secured.nodes, RAFTSCHED_TOKEN=for_worker, **secured.tls()):
         tour = [*sdk, "tour", f"tour-{next(_numbers)}"]
-        assert await output(tour, guarded.nodes, RAFTSCHED_TOKEN=for_client, **guarded.tls()) == [
+        assert await output(tour, secured.nodes, RAFTSCHED_TOKEN=for_client, **secured.tls()) == [
             "sum 5",
             "same true",
             "workflow hi!",
@@ -93,20 +95,24 @@ async def test_each_kind_of_call_and_a_worker_get_through(sdk: list[str], guarde
         ]
 
 
-async def test_a_missing_certificate_token_or_role_is_refused(sdk: list[str], guarded: Guarded, admin: Client) -> None:
-    viewer = {"RAFTSCHED_TOKEN": await new_token(admin, Role.VIEWER), **guarded.tls()}
+async def test_a_missing_certificate_token_or_role_is_refused(
+    sdk: list[str], secured: SecuredCluster, admin: Client
+) -> None:
+    viewer = {"RAFTSCHED_TOKEN": await new_token(admin, Role.VIEWER), **secured.tls()}
     create = [*sdk, "create", "refused", "30000"]
-    assert await output(create, guarded.nodes, **guarded.tls()) == ["error UNAUTHENTICATED"]
-    assert await output(create, guarded.nodes, **viewer) == ["error PERMISSION_DENIED"]
-    assert await output([*sdk, "worker"], guarded.nodes, **viewer) == ["error PERMISSION_DENIED"]
+    assert await output(create, secured.nodes, **secured.tls()) == ["error UNAUTHENTICATED"]
+    assert await output(create, secured.nodes, **viewer) == ["error PERMISSION_DENIED"]
+    assert await output([*sdk, "worker"], secured.nodes, **viewer) == ["error PERMISSION_DENIED"]
     no_certificate = viewer | {"RAFTSCHED_TLS_CERTIFICATE": "", "RAFTSCHED_TLS_KEY": ""}
-    assert await output([*sdk, "create", "refused", "1500"], guarded.nodes, **no_certificate) == ["error UNAVAILABLE"]
+    assert await output([*sdk, "create", "refused", "1500"], secured.nodes, **no_certificate) == ["error UNAVAILABLE"]
 
 
-async def test_a_worker_follows_its_token_file(sdk: list[str], guarded: Guarded, admin: Client, tmp_path: Path) -> None:
+async def test_a_worker_reloads_its_token_file(
+    sdk: list[str], secured: SecuredCluster, admin: Client, tmp_path: Path
+) -> None:
     name, file = f"old-{next(_numbers)}", tmp_path / "token"
     file.write_text(await new_token(admin, Role.WORKER, name))
-    async with running([*sdk, "worker"], guarded.nodes, RAFTSCHED_TOKEN_FILE=str(file), **guarded.tls()):
+    async with running([*sdk, "worker"], secured.nodes, RAFTSCHED_TOKEN_FILE=str(file), **secured.tls()):
         assert await result(admin, "echo", b"before") == b"before"
         await admin.revoke(name)
         file.write_text(await new_token(admin, Role.WORKER))
@@ -114,10 +120,10 @@ async def test_a_worker_follows_its_token_file(sdk: list[str], guarded: Guarded,
 
 
 @pytest.mark.parametrize("mode", ["worker", "create"])
-async def test_renewed_tls_files_need_no_restart(
-    sdk: list[str], mode: str, guarded: Guarded, admin: Client, tmp_path: Path
+async def test_rotated_tls_files_need_no_restart(
+    sdk: list[str], mode: str, secured: SecuredCluster, admin: Client, tmp_path: Path
 ) -> None:
-    outdated = Guarded([], tmp_path / "certs")
+    outdated = SecuredCluster([], tmp_path / "certs")
     outdated.make_certificates()
     token = await new_token(admin, Role.WORKER if mode == "worker" else Role.EDITOR)
     command = [*sdk, mode, f"renewed-{next(_numbers)}", str(int(DEADLINE_S * 1000))]
@@ -128,25 +134,27 @@ async def test_renewed_tls_files_need_no_restart(
         connected.set()
         writer.close()
 
-    async with await asyncio.start_server(hang_up, "127.0.0.1") as witness:
-        nodes = [*guarded.nodes, f"127.0.0.1:{witness.sockets[0].getsockname()[1]}"]
+    async with await asyncio.start_server(hang_up, "127.0.0.1") as probe:
+        nodes = [*secured.nodes, f"127.0.0.1:{probe.sockets[0].getsockname()[1]}"]
         async with running(command, nodes, RAFTSCHED_TOKEN=token, **outdated.tls()) as program:
             await eventually(connected.is_set, "a first connection")
             for variable, path in outdated.tls().items():
-                shutil.copy(guarded.tls()[variable], path)
+                shutil.copy(secured.tls()[variable], path)
             if mode == "worker":
                 assert await result(admin, "echo", b"renewed") == b"renewed"
             else:
                 assert await program.exit_code() == 0
 
 
-async def test_workers_resume_stop_and_share_their_keys(guarded: Guarded, admin: Client, tmp_path: Path) -> None:
-    variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **guarded.tls()}
+async def test_workers_resume_progress_cancel_and_share_dedup_keys(
+    secured: SecuredCluster, admin: Client, tmp_path: Path
+) -> None:
+    variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **secured.tls()}
     commands = {language: await asyncio.to_thread(builds.command, language) for language in builds.LANGUAGES}
     # The default dedup key that the previous language's worker completed, and its result.
     earlier: tuple[str, bytes] | None = None
     for language, command in commands.items():
-        async with running([*command, "worker"], guarded.nodes, **variables) as worker:
+        async with running([*command, "worker"], secured.nodes, **variables) as worker:
             assert b"".join((await result(admin, "resume")).split()) == b'{"cursor":7}'
             steps = [
                 Node("first", JobSpec("echo", payload="\ufeffhi", queue="conformance")),

@@ -13,19 +13,19 @@ from tests.waiting import DEADLINE_S, eventually
 pytestmark = pytest.mark.cluster
 
 
-async def answered_calls(http_url: str) -> float:
+async def rpc_count(http_url: str) -> float:
     """Returns the number of RPCs that the node has served, from its metrics."""
 
     def scrape() -> str:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"{http_url}/metrics", timeout=DEADLINE_S) as answer:
-            return answer.read().decode()
+        with opener.open(f"{http_url}/metrics", timeout=DEADLINE_S) as response:
+            return response.read().decode()
 
     families = text_string_to_metric_families(await asyncio.to_thread(scrape))
     return sum(sample.value for family in families if family.name == "raftsched_rpcs" for sample in family.samples)
 
 
-async def test_a_wait_goes_on_while_an_upstream_is_replayed(sdk: list[str], node: str) -> None:
+async def test_a_wait_continues_while_an_upstream_is_replayed(sdk: list[str], node: str) -> None:
     worker, is_fixed = Worker([node], queues=["waits"]), False
 
     @worker.handler("step")
@@ -45,13 +45,13 @@ async def test_a_wait_goes_on_while_an_upstream_is_replayed(sdk: list[str], node
         await client.pause_queue("waits")
         await client.replay([(await client.get(ids["a"])).last_execution_id])
         http_url = (await client.status()).nodes[0].http_url
-        before = await answered_calls(http_url)
+        before = await rpc_count(http_url)
         async with running(wait, [node]) as program:
 
-            async def has_looked_again_or_ended() -> bool:
-                return bool(program.lines) or await answered_calls(http_url) >= before + 2
+            async def has_polled_again_or_ended() -> bool:
+                return bool(program.lines) or await rpc_count(http_url) >= before + 2
 
-            await eventually(has_looked_again_or_ended, "a second poll of the job", every_s=0.1)
+            await eventually(has_polled_again_or_ended, "a second poll of the job", every_s=0.1)
             await client.resume_queue("waits")
             await program.exit_code()
         worker.stop()

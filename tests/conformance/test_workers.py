@@ -17,7 +17,7 @@ from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluste
 SLOTS = 4
 
 
-class Scene(ScriptedCluster):
+class WorkerCluster(ScriptedCluster):
     """Scripted nodes with one worker."""
 
     program: Program
@@ -83,53 +83,53 @@ class Scene(ScriptedCluster):
         return {failure.execution_id: failure for fail in self.all_messages("fail") for failure in fail.failures}
 
 
-Stage = Callable[..., contextlib.AbstractAsyncContextManager[Scene]]
+StartCluster = Callable[..., contextlib.AbstractAsyncContextManager[WorkerCluster]]
 
 
 @pytest.fixture
-def stage(worker: list[str], tmp_path: Path) -> Stage:
+def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
     @contextlib.asynccontextmanager
-    async def connected(nodes: int = 1, grace_ms: int = 60_000, **timing: int) -> AsyncIterator[Scene]:
-        async with Scene(nodes, **timing) as scene:
-            scene.cluster_id, scene.gate = "ours", tmp_path / "gate"
-            async with running(worker, scene.addresses, GRACE_MS=str(grace_ms)) as scene.program:
-                await scene.until(lambda: len(scene.connections) == nodes)
-                await scene.until(lambda: sum(one.credit for one in scene.connections) >= SLOTS)
-                yield scene
+    async def connected(nodes: int = 1, grace_ms: int = 60_000, **timing: int) -> AsyncIterator[WorkerCluster]:
+        async with WorkerCluster(nodes, **timing) as cluster:
+            cluster.cluster_id, cluster.gate = "ours", tmp_path / "gate"
+            async with running(worker, cluster.addresses, GRACE_MS=str(grace_ms)) as cluster.program:
+                await cluster.until(lambda: len(cluster.connections) == nodes)
+                await cluster.until(lambda: sum(one.credit for one in cluster.connections) >= SLOTS)
+                yield cluster
 
     return connected
 
 
-async def test_all_streams_share_one_session_and_results_arrive(stage: Stage) -> None:
-    async with stage(3) as scene:
-        hellos = scene.all_messages("hello")
+async def test_all_streams_share_one_session_and_results_arrive(start_cluster: StartCluster) -> None:
+    async with start_cluster(3) as cluster:
+        hellos = cluster.all_messages("hello")
         assert sorted((hello.session, hello.cluster_id) for hello in hellos) == [(0, ""), (1, "ours"), (1, "ours")]
         assert all({"echo", "hold"} < set(hello.handlers) and hello.sends_receipts for hello in hellos)
-        assert sum(one.credit for one in scene.connections) <= 2 * SLOTS
+        assert sum(one.credit for one in cluster.connections) <= 2 * SLOTS
 
-        scene.lease_only_at(None)
+        cluster.lease_only_at(None)
         entries = [
-            *scene.offer("echo", b"a\x00\xff"),
-            *scene.offer("echo"),
-            *scene.offer("add", b'{"a": 2, "b": 3}'),
-            *scene.offer("describe"),
+            *cluster.offer("echo", b"a\x00\xff"),
+            *cluster.offer("echo"),
+            *cluster.offer("add", b'{"a": 2, "b": 3}'),
+            *cluster.offer("describe"),
         ]
         entries[3].attempt = 2
         # This token is too large for a JavaScript number.
-        token = scene.lease_to(scene.connections[0], entries, token=2**63 + 1)
-        await scene.succeed_once(entries)
-        echoed, nothing, added, described = (scene.results()[entry.id] for entry in entries)
+        token = cluster.lease_to(cluster.connections[0], entries, token=2**63 + 1)
+        await cluster.succeed_once(entries)
+        echoed, nothing, added, described = (cluster.results()[entry.id] for entry in entries)
         assert (echoed, nothing, json.loads(added)) == (b"a\x00\xff", b"", {"sum": 5})
         assert described.decode() == f"1000004@1700000000004 2 {token}"
-        await scene.until(lambda: scene.held_tokens == [])
+        await cluster.until(lambda: cluster.held_tokens == [])
 
 
-async def test_each_kind_of_failure_is_reported_with_its_meaning(stage: Stage) -> None:
-    async with stage() as scene:
-        entries = [scene.offer("fail", how)[0] for how in (b"plain", b"permanent", b"later", b"snooze", b"crash")]
-        entries += [*scene.offer("zeros", b"65537"), *scene.offer("unknown")]
-        await scene.until(lambda: len(scene.failures()) == len(entries))
-        failures = [scene.failures()[entry.id] for entry in entries]
+async def test_each_kind_of_failure_is_reported_with_its_meaning(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        entries = [cluster.offer("fail", how)[0] for how in (b"plain", b"permanent", b"later", b"snooze", b"crash")]
+        entries += [*cluster.offer("zeros", b"65537"), *cluster.offer("unknown")]
+        await cluster.until(lambda: len(cluster.failures()) == len(entries))
+        failures = [cluster.failures()[entry.id] for entry in entries]
         assert [(one.permanent, one.snooze, one.retry_after_ms) for one in failures[:-1]] == [
             (False, False, 0),
             (True, False, 0),
@@ -146,175 +146,177 @@ async def test_each_kind_of_failure_is_reported_with_its_meaning(stage: Stage) -
         assert (unknown.snooze, unknown.permanent) == (True, False)
 
 
-async def test_large_batches_arrive_and_reports_stay_small(stage: Stage) -> None:
+async def test_large_batches_arrive_and_reports_stay_small(start_cluster: StartCluster) -> None:
     # The node revokes a lease that two heartbeats omit. These large batches take a while to arrive, so the heartbeats
     # must be far apart.
-    async with stage(heartbeat_ms=7_500) as scene:
-        stream = scene.connections[0]
+    async with start_cluster(heartbeat_ms=7_500) as cluster:
+        stream = cluster.connections[0]
         stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True))
-        await scene.until(lambda: [receipt.token for receipt in scene.all_messages("receipt")] == [5])
-        scene.lease_only_at(None)
-        entries = [*scene.offer("describe", bytes(256 * 1024), 24), *scene.offer("zeros", b"65536", 40)]
-        scene.lease_to(stream, entries)
-        scene.lease_only_at(stream.node)
-        entries += scene.offer("echo", count=200)
-        await scene.succeed_once(entries)
+        await cluster.until(lambda: [receipt.token for receipt in cluster.all_messages("receipt")] == [5])
+        cluster.lease_only_at(None)
+        entries = [*cluster.offer("describe", bytes(256 * 1024), 24), *cluster.offer("zeros", b"65536", 40)]
+        cluster.lease_to(stream, entries)
+        cluster.lease_only_at(stream.node)
+        entries += cluster.offer("echo", count=200)
+        await cluster.succeed_once(entries)
         assert stream.node.streams == 1
-        assert max(ack.ByteSize() for ack in scene.all_messages("ack")) < 1024 * 1024
+        assert max(ack.ByteSize() for ack in cluster.all_messages("ack")) < 1024 * 1024
 
 
-async def test_a_long_handler_is_reported_and_keeps_its_lease(stage: Stage) -> None:
-    async with stage() as scene:
-        [entry] = await scene.hold()
+async def test_a_long_handler_is_reported_and_keeps_its_lease(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        [entry] = await cluster.hold()
         # A batch that arrives twice runs once.
-        scene.lease_to(scene.connections[0], [entry], token=entry.token)
-        await scene.until(lambda: entry.started and any(ack.notes for ack in scene.all_messages("ack")))
-        [note] = scene.all_messages("ack")[0].notes
+        cluster.lease_to(cluster.connections[0], [entry], token=entry.token)
+        await cluster.until(lambda: entry.started and any(ack.notes for ack in cluster.all_messages("ack")))
+        [note] = cluster.all_messages("ack")[0].notes
         assert (note.token, note.execution_id) == (entry.token, entry.id)
         assert (note.progress.value, note.progress.total, note.progress.message) == (b"3", 10, "holding")
-        await scene.heartbeats(2)
-        assert scene.held_tokens == [entry.token]
-        scene.gate.touch()
-        await scene.succeed_once([entry])
+        await cluster.heartbeats(2)
+        assert cluster.held_tokens == [entry.token]
+        cluster.gate.touch()
+        await cluster.succeed_once([entry])
 
 
-async def test_a_question_drops_only_an_execution_that_has_not_begun(stage: Stage) -> None:
-    async with stage() as scene:
-        stream = scene.connections[0]
-        busy = await scene.hold(SLOTS)
-        scene.lease_only_at(None)
-        waiting, overtaken, last = scene.offer("echo", count=3)
-        token = scene.lease_to(stream, [waiting])
-        assert await scene.has_begun(busy[0])
-        assert not await scene.has_begun(waiting, token=token)
-        assert not await scene.has_begun(overtaken, token=777)
-        scene.lease_to(stream, [overtaken], token=777)
-        scene.gate.touch()
-        await scene.succeed_once(busy)
-        scene.lease_to(stream, [last])
-        await scene.succeed_once([last])
-        assert scene.begins(waiting) == scene.begins(overtaken) == 0
+async def test_a_conditional_cancel_drops_only_an_unstarted_execution(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        stream = cluster.connections[0]
+        busy = await cluster.hold(SLOTS)
+        cluster.lease_only_at(None)
+        waiting, overtaken, last = cluster.offer("echo", count=3)
+        token = cluster.lease_to(stream, [waiting])
+        assert await cluster.has_begun(busy[0])
+        assert not await cluster.has_begun(waiting, token=token)
+        assert not await cluster.has_begun(overtaken, token=777)
+        cluster.lease_to(stream, [overtaken], token=777)
+        cluster.gate.touch()
+        await cluster.succeed_once(busy)
+        cluster.lease_to(stream, [last])
+        await cluster.succeed_once([last])
+        assert cluster.begins(waiting) == cluster.begins(overtaken) == 0
 
 
-async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(stage: Stage) -> None:
-    async with stage() as scene:
-        cancelled, lost, replaced = await scene.hold(3)
-        scene.lease_only_at(None)
+async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        cancelled, lost, replaced = await cluster.hold(3)
+        cluster.lease_only_at(None)
         for entry, sent in ((lost, "LEASE_LOST"), (replaced, "REPLACED")):
-            scene.cancel(entry, sent)
-            await scene.stopped(entry, sent)
+            cluster.cancel(entry, sent)
+            await cluster.stopped(entry, sent)
             entry.state = "GONE"
-        scene.cancel(cancelled)
-        await scene.stopped(cancelled, "CANCELLED")
-        scene.lease_only_at(scene.nodes[0])
-        [slow] = scene.offer("hold", bytes(scene.gate), run_timeout_ms=1_000)
-        await scene.stopped(slow, "RUN_TIMEOUT")
-        await scene.until(lambda: slow.id in scene.failures() and scene.held_tokens == [])
-        assert set(scene.failures()) == {cancelled.id, slow.id}
-        assert scene.failures()[slow.id].error_class == "raftsched.RunTimeout"
+        cluster.cancel(cancelled)
+        await cluster.stopped(cancelled, "CANCELLED")
+        cluster.lease_only_at(cluster.nodes[0])
+        [slow] = cluster.offer("hold", bytes(cluster.gate), run_timeout_ms=1_000)
+        await cluster.stopped(slow, "RUN_TIMEOUT")
+        await cluster.until(lambda: slow.id in cluster.failures() and cluster.held_tokens == [])
+        assert set(cluster.failures()) == {cancelled.id, slow.id}
+        assert cluster.failures()[slow.id].error_class == "raftsched.RunTimeout"
 
 
-async def test_an_outcome_is_repeated_until_a_node_confirms_it(stage: Stage) -> None:
-    async with stage(2) as scene:
-        first, second = scene.nodes
-        entries = await scene.hold()
+async def test_an_outcome_is_repeated_until_a_node_confirms_it(start_cluster: StartCluster) -> None:
+    async with start_cluster(2) as cluster:
+        first, second = cluster.nodes
+        entries = await cluster.hold()
         first.without_quorum = second.without_quorum = True
-        scene.gate.touch()
-        await scene.until(lambda: sum(bool(ack.leases) for ack in scene.all_messages("ack")) >= 2)
+        cluster.gate.touch()
+        await cluster.until(lambda: sum(bool(ack.leases) for ack in cluster.all_messages("ack")) >= 2)
         await second.stop()
         first.deaf, first.without_quorum, second.without_quorum = True, False, False
         # The only remaining node receives the outcome, and dies before it confirms it.
         first.received.clear()
-        await scene.until(lambda: any(ack.leases for ack in first.messages("ack")))
+        await cluster.until(lambda: any(ack.leases for ack in first.messages("ack")))
         await first.stop()
         await second.start()
-        await scene.succeed_once(entries)
+        await cluster.succeed_once(entries)
 
 
 @pytest.mark.parametrize("end", ["dies", "drains"])
-async def test_a_handler_outlasts_the_node_that_leased_it(stage: Stage, end: str) -> None:
-    async with stage(2) as scene:
-        stream = scene.with_credit()
-        entries = await scene.hold()
+async def test_a_handler_survives_the_loss_of_the_node_that_leased_it(start_cluster: StartCluster, end: str) -> None:
+    async with start_cluster(2) as cluster:
+        stream = cluster.with_credit()
+        entries = await cluster.hold()
         if end == "dies":
             await stream.node.stop()
         else:
             stream.node.leaving = stream.node.idle = True
             stream.send(drain=worker_pb2.Drain())
-            await scene.until(lambda: stream not in scene.connections)
-        scene.gate.touch()
-        await scene.succeed_once(entries)
+            await cluster.until(lambda: stream not in cluster.connections)
+        cluster.gate.touch()
+        await cluster.succeed_once(entries)
         stream.node.leaving = False
         if end == "dies":
             await stream.node.start()
-        await scene.until(lambda: [one.session for one in scene.connections] == [1, 1])
+        await cluster.until(lambda: [one.session for one in cluster.connections] == [1, 1])
 
 
-async def test_a_lost_session_stops_its_handlers_and_a_new_one_goes_on(stage: Stage) -> None:
-    async with stage(2) as scene:
-        [entry] = await scene.hold()
-        scene.expire()
-        await scene.stopped(entry, "LEASE_LOST")
-        await scene.until(lambda: scene.begins(entry) == 2)
-        scene.gate.touch()
-        await scene.until(lambda: entry.state == "SUCCEEDED" and [one.session for one in scene.connections] == [2, 2])
-        assert not scene.failures()
+async def test_a_lost_session_stops_its_handlers_and_a_new_session_opens(start_cluster: StartCluster) -> None:
+    async with start_cluster(2) as cluster:
+        [entry] = await cluster.hold()
+        cluster.expire()
+        await cluster.stopped(entry, "LEASE_LOST")
+        await cluster.until(lambda: cluster.begins(entry) == 2)
+        cluster.gate.touch()
+        await cluster.until(
+            lambda: entry.state == "SUCCEEDED" and [one.session for one in cluster.connections] == [2, 2]
+        )
+        assert not cluster.failures()
 
 
-async def test_handlers_stop_when_the_session_is_not_renewed(stage: Stage) -> None:
-    async with stage(ttl_ms=3_000) as scene:
-        [entry] = await scene.hold()
-        scene.renewing = False
-        await scene.stopped(entry, "LEASE_LOST")
-        scene.gate.touch()
-        scene.renewing = True
-        await scene.until(lambda: entry.state == "SUCCEEDED")
-        assert not scene.failures()
+async def test_handlers_stop_when_the_session_is_not_renewed(start_cluster: StartCluster) -> None:
+    async with start_cluster(ttl_ms=3_000) as cluster:
+        [entry] = await cluster.hold()
+        cluster.renewing = False
+        await cluster.stopped(entry, "LEASE_LOST")
+        cluster.gate.touch()
+        cluster.renewing = True
+        await cluster.until(lambda: entry.state == "SUCCEEDED")
+        assert not cluster.failures()
 
 
-async def test_a_stopping_worker_finishes_reports_and_says_goodbye(stage: Stage) -> None:
-    async with stage() as scene:
-        [node] = scene.nodes
-        busy = await scene.hold(SLOTS)
-        scene.lease_only_at(None)
-        waiting = scene.offer("echo", count=2)
-        scene.lease_to(scene.connections[0], waiting)
-        scene.program.process.terminate()
-        await scene.until(lambda: scene.released and any(beat.draining for beat in node.messages("heartbeat")))
+async def test_a_stopping_worker_finishes_reports_and_says_goodbye(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        [node] = cluster.nodes
+        busy = await cluster.hold(SLOTS)
+        cluster.lease_only_at(None)
+        waiting = cluster.offer("echo", count=2)
+        cluster.lease_to(cluster.connections[0], waiting)
+        cluster.program.process.terminate()
+        await cluster.until(lambda: cluster.released and any(beat.draining for beat in node.messages("heartbeat")))
         node.without_quorum = True
-        scene.gate.touch()
-        await scene.until(lambda: sum(bool(ack.leases) for ack in node.messages("ack")) > SLOTS)
+        cluster.gate.touch()
+        await cluster.until(lambda: sum(bool(ack.leases) for ack in node.messages("ack")) > SLOTS)
         assert not node.messages("goodbye")
         node.without_quorum = False
-        assert await scene.program.exit_code() == 0
-        await scene.succeed_once(busy)
-        assert sorted(scene.released) == [entry.id for entry in waiting]
+        assert await cluster.program.exit_code() == 0
+        await cluster.succeed_once(busy)
+        assert sorted(cluster.released) == [entry.id for entry in waiting]
         assert len(node.messages("goodbye")) == 1
 
 
-async def test_handlers_that_outlast_the_grace_are_stopped_and_go_back_to_the_cluster(stage: Stage) -> None:
-    async with stage(grace_ms=100) as scene:
-        [entry] = await scene.hold()
-        scene.lease_only_at(None)
-        scene.program.process.terminate()
-        await scene.stopped(entry, "SHUTDOWN")
-        assert await scene.program.exit_code() == 0
-        assert (entry.state, scene.sessions, scene.failures()) == ("PENDING", set(), {})
+async def test_executions_are_stopped_and_requeued_after_the_grace_period(start_cluster: StartCluster) -> None:
+    async with start_cluster(grace_ms=100) as cluster:
+        [entry] = await cluster.hold()
+        cluster.lease_only_at(None)
+        cluster.program.process.terminate()
+        await cluster.stopped(entry, "SHUTDOWN")
+        assert await cluster.program.exit_code() == 0
+        assert (entry.state, cluster.sessions, cluster.failures()) == ("PENDING", set(), {})
 
 
-async def test_a_payload_that_does_not_fit_a_typed_handler_fails_for_good(sdk: list[str]) -> None:
-    async with Scene() as scene, running([*sdk, "worker"], scene.addresses) as scene.program:
-        [entry] = scene.offer("add", b"no JSON")
-        await scene.until(lambda: entry.state == "DEAD_LETTER")
+async def test_an_undecodable_payload_fails_permanently(sdk: list[str]) -> None:
+    async with WorkerCluster() as cluster, running([*sdk, "worker"], cluster.addresses) as cluster.program:
+        [entry] = cluster.offer("add", b"no JSON")
+        await cluster.until(lambda: entry.state == "DEAD_LETTER")
         assert "the payload does not fit" in entry.errors[0]
 
 
 async def test_a_wrapped_error_is_reported_with_its_text_alone(sdk: list[str]) -> None:
-    async with Scene() as scene, running([*sdk, "worker"], scene.addresses) as scene.program:
-        [entry] = scene.offer("fail", b"odd")
-        await scene.until(lambda: entry.id in scene.failures())
-        assert "declined" in scene.failures()[entry.id].error
-        assert "a-secret" not in scene.failures()[entry.id].error
+    async with WorkerCluster() as cluster, running([*sdk, "worker"], cluster.addresses) as cluster.program:
+        [entry] = cluster.offer("fail", b"odd")
+        await cluster.until(lambda: entry.id in cluster.failures())
+        assert "declined" in cluster.failures()[entry.id].error
+        assert "a-secret" not in cluster.failures()[entry.id].error
 
 
 async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
@@ -329,71 +331,71 @@ async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
 
 
 @pytest.mark.soak
-async def test_handlers_stop_before_the_session_ends(stage: Stage) -> None:
-    async with stage(ttl_ms=2_000, heartbeat_ms=500) as scene:
-        [entry] = await scene.hold()
-        await scene.heartbeats(1)
-        scene.renewing, renewed_s = False, time.monotonic()
-        await scene.stopped(entry, "LEASE_LOST")
+async def test_handlers_stop_before_the_session_ends(start_cluster: StartCluster) -> None:
+    async with start_cluster(ttl_ms=2_000, heartbeat_ms=500) as cluster:
+        [entry] = await cluster.hold()
+        await cluster.heartbeats(1)
+        cluster.renewing, renewed_s = False, time.monotonic()
+        await cluster.stopped(entry, "LEASE_LOST")
         assert 1 < time.monotonic() - renewed_s < 2.1
 
 
 @pytest.mark.soak
-async def test_a_node_that_hangs_costs_neither_the_session_nor_the_credit(stage: Stage) -> None:
-    async with stage(3, ttl_ms=4_000, heartbeat_ms=1_000) as scene:
-        hanging = scene.with_credit().node
-        entries = await scene.hold()
-        for node in scene.nodes:
+async def test_the_session_and_credit_survive_a_hanging_node(start_cluster: StartCluster) -> None:
+    async with start_cluster(3, ttl_ms=4_000, heartbeat_ms=1_000) as cluster:
+        hanging = cluster.with_credit().node
+        entries = await cluster.hold()
+        for node in cluster.nodes:
             node.deaf = node.idle = node is hanging
-        await scene.heartbeats(8)
-        entries += await scene.hold(SLOTS - 1)
-        scene.gate.touch()
-        await scene.succeed_once(entries)
-        assert scene.sessions == {1}
+        await cluster.heartbeats(8)
+        entries += await cluster.hold(SLOTS - 1)
+        cluster.gate.touch()
+        await cluster.succeed_once(entries)
+        assert cluster.sessions == {1}
 
 
 @pytest.mark.soak
-async def test_a_report_without_an_answer_is_sent_again(stage: Stage) -> None:
-    async with stage() as scene:
-        [node] = scene.nodes
-        entries = await scene.hold()
+async def test_an_unconfirmed_report_is_sent_again(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        [node] = cluster.nodes
+        entries = await cluster.hold()
         node.deaf = True
-        scene.gate.touch()
-        await scene.until(scene.results)
+        cluster.gate.touch()
+        await cluster.until(cluster.results)
         node.deaf = False
-        await scene.succeed_once(entries)
+        await cluster.succeed_once(entries)
 
 
 @pytest.mark.soak
-async def test_handlers_outlast_a_short_absence_of_all_nodes(stage: Stage) -> None:
-    async with stage(2) as scene:
-        entries = await scene.hold()
-        for node in scene.nodes:
+async def test_handlers_survive_a_short_outage_of_all_nodes(start_cluster: StartCluster) -> None:
+    async with start_cluster(2) as cluster:
+        entries = await cluster.hold()
+        for node in cluster.nodes:
             await node.stop()
-        scene.gate.touch()
+        cluster.gate.touch()
         # The sleep is the length of the simulated outage.
         await asyncio.sleep(3)
-        for node in scene.nodes:
+        for node in cluster.nodes:
             await node.start()
-        await scene.succeed_once(entries)
-        assert scene.sessions == {1}
+        await cluster.succeed_once(entries)
+        assert cluster.sessions == {1}
 
 
 @pytest.mark.soak
-async def test_many_small_leases_take_fewer_messages_than_a_node_allows(stage: Stage) -> None:
-    async with stage(batch=1) as scene:
-        began_s, entries = time.monotonic(), scene.offer("echo", count=2_000)
-        await scene.until(lambda: scene.lease() or scene.states(entries) == {"SUCCEEDED"})
-        assert len(scene.nodes[0].received) / (time.monotonic() - began_s) < 3_000
+async def test_many_small_leases_stay_below_the_message_rate_limit(start_cluster: StartCluster) -> None:
+    async with start_cluster(batch=1) as cluster:
+        began_s, entries = time.monotonic(), cluster.offer("echo", count=2_000)
+        await cluster.until(lambda: cluster.lease() or cluster.states(entries) == {"SUCCEEDED"})
+        assert len(cluster.nodes[0].received) / (time.monotonic() - began_s) < 3_000
 
 
 @pytest.mark.soak
-async def test_a_node_of_another_cluster_is_not_joined(stage: Stage) -> None:
-    async with stage(2) as scene:
-        await scene.nodes[1].stop()
+async def test_a_node_of_another_cluster_is_not_joined(start_cluster: StartCluster) -> None:
+    async with start_cluster(2) as cluster:
+        await cluster.nodes[1].stop()
         other = ScriptedCluster()
-        other.cluster_id, other.nodes[0].port = "theirs", scene.nodes[1].port
+        other.cluster_id, other.nodes[0].port = "theirs", cluster.nodes[1].port
         async with other:
             await other.until(lambda: other.all_messages("hello"))
-            await scene.succeed_once(scene.offer("echo", count=10))
+            await cluster.succeed_once(cluster.offer("echo", count=10))
             assert not other.sessions
