@@ -1,1 +1,4 @@
-"""A whole cluster in one process under one seed: real nodes, simulated time, network, disks, clients and workers."""
+"""A deterministic simulation of a whole cluster in one process, driven by one seed.
+
+The nodes are real code. Time, network, disks, clients and workers are simulated. See docs/simulator.md.
+"""

@@ -1,5 +1,7 @@
-"""Runs simulations: `python -m tests.sim --seed 7`, `--seeds 1..100 --jobs 2`, `--forever`. Exits with 1 at a
-violation."""
+"""Runs simulations: `python -m tests.sim --seed 7`, `--seeds 1..100 --jobs 2` or `--forever`.
+
+Exits with 1 if a check fails.
+"""
 
 import argparse
 import itertools
@@ -15,13 +17,13 @@ def main() -> int:
     which = parser.add_mutually_exclusive_group(required=True)
     which.add_argument("--seed", type=int, help="one seed; prints its event hash, or its trace if it fails")
     which.add_argument("--seeds", metavar="A..B", help="from A to B, both included")
-    which.add_argument("--forever", action="store_true", help="one seed after the other, from the time of day on")
+    which.add_argument("--forever", action="store_true", help="consecutive seeds, starting from the current Unix time")
     parser.add_argument("--minutes", type=float, default=5.0, help="simulated minutes with faults (default 5)")
     kind = parser.add_mutually_exclusive_group()
-    kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then right")
+    kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then correct them")
     kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
-    parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to try Raft quickly")
-    parser.add_argument("--keep-going", action="store_true", help="go on after a violation")
+    parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to test Raft quickly")
+    parser.add_argument("--keep-going", action="store_true", help="continue after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--quiet", action="store_true", help="a short line for each seed")
     given = parser.parse_args()

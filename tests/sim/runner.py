@@ -1,4 +1,4 @@
-"""Many seeds, one after the other or in several processes."""
+"""Runs many seeds for the command line, sequentially or in a process pool."""
 
 import gc
 import multiprocessing
@@ -16,7 +16,7 @@ from tests.sim.world.timeline import Violation
 
 @dataclass(frozen=True, slots=True)
 class SeedResult:
-    """On one seed: what came of it, or how it broke a promise."""
+    """The result of one seed: its outcome if it passed, or else the text of the violation."""
 
     seed: int
     cpu_s: float
@@ -34,10 +34,10 @@ class SeedResult:
 
 
 def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool) -> SeedResult:
-    """Runs one seed."""
+    """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
     if not gc.get_freeze_count():
-        # Each collection would look at all imported modules again.
+        # Without this, every collection would scan all imported modules again.
         gc.freeze()
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     try:
@@ -45,13 +45,13 @@ def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consens
     except Violation as error:
         text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
         return SeedResult(seed, time.process_time() - began_s, violation=text)
-    except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
+    except Exception:  # noqa: BLE001  possibly a bug in the simulator; other seeds continue
         return SeedResult(seed, time.process_time() - began_s, violation=f"seed {seed} ended: {traceback.format_exc()}")
     return SeedResult(seed, time.process_time() - began_s, outcome)
 
 
 def for_consensus(seed: int, settings: Settings) -> Settings:
-    """Some of the seed's groups of faults, and some that nothing but Raft has to bear."""
+    """Returns settings for `--consensus`: few jobs, some of the seed's fault groups, and groups that stress Raft."""
     rng = random.Random(f"consensus {seed}")
     others = [group for group in settings.plan.groups if group != "workers" and rng.random() < 0.4]
     groups = dict.fromkeys([*others, *rng.sample(("delays", "losses", "restarts"), rng.randint(1, 2))])
@@ -71,11 +71,11 @@ def for_consensus(seed: int, settings: Settings) -> Settings:
 def run_seeds(
     seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool
 ) -> Iterator[SeedResult]:
-    """In the order in which they come."""
+    """Yields the result of each seed, in order of completion."""
     one = partial(run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus)
     if jobs <= 1:
         yield from map(one, seeds)
         return
-    # Now and then a new process: what seeds leave behind in memory slows later ones down.
+    # Processes are recycled, because memory left by earlier seeds slows down later ones.
     with multiprocessing.get_context("forkserver").Pool(jobs, maxtasksperchild=50) as pool:
         yield from pool.imap_unordered(one, seeds)

@@ -1,4 +1,4 @@
-"""One simulation: a cluster with its clients, workers and faults, from one seed to its judgement."""
+"""Builds one simulated cluster with its clients, workers and faults from a seed, runs it, and checks the outcome."""
 
 import gc
 import logging
@@ -42,26 +42,26 @@ from tests.sim.world.node import ROUND_US, SimNode
 from tests.sim.world.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
 
 ROOT = Path(__file__).resolve().parents[2]
-# Numbers of the parties on the network: nodes from 1, then workers, then clients from this one.
+# Network addresses are numbers: nodes start at 1, workers at FIRST_WORKER, and clients here.
 FIRST_CLIENT = 201
-# How often logs and one node's indexes are compared.
+# The interval of the periodic check, which compares the logs and verifies one node's indexes.
 CHECK_EVERY_US = 10 * SECOND_US
 SEARCH_EVERY_CHECKS = 4
-# Until what clients have given up on is carried out, or never will be.
+# After this time, a request that a client has abandoned has either been applied or never will be.
 LATE_US = 6 * SECOND_US
-# After the last fault: until a leader is there; until all is drained, also where what gathered meanwhile runs one by
-# one, each with several attempts.
+# The time allowed after the last fault to elect a leader, and to drain all work. The backlog may have to run one
+# execution at a time, each with several attempts.
 RECOVER_US = 30 * SECOND_US
 DRAIN_US = 600 * SECOND_US
-# Nothing may be overdue by more, once all is drained.
+# In a drained cluster, nothing may be overdue by more than this.
 OVERDUE_MS = 2_000
-# A directory in memory, where there is one: syncs cost nothing there.
+# Data directories are created in this tmpfs if it exists, because fsync costs nothing there.
 MEMORY = Path("/dev/shm")
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a seed runs; `drawn` chooses everything but the length."""
+    """The parameters of one simulation. `drawn` derives all of them from a seed, except the duration `fault_s`."""
 
     nodes: int = 3
     workers: int = 3
@@ -71,45 +71,48 @@ class Settings:
     log_keep_entries: int = 200
     session_ttl_ms: int = 6_000
     client_pause_s: tuple[float, float] = (0.1, 2.5)
-    # What clients do more often than anything else.
+    # The names of the SimClient methods that are chosen much more often than the others.
     favoured: tuple[str, ...] = ()
     bad_workers: int = 1
-    # What one round of a core costs: the slower, the more arrives for one round.
+    # The range of durations of one round of a node's core. Slower rounds process larger batches.
     round_us: tuple[int, int] = ROUND_US
-    # Nodes that a worker has streams to; 0: to all.
+    # The number of nodes that each worker connects to; 0 means all.
     worker_reach: int = 0
     retention: RetentionSettings = field(default_factory=RetentionSettings)
-    # Soon after it clocks may change somewhere.
+    # The true time at the start, which may be shortly before a DST change.
     wall_start_ms: int = WALL_START_MS
-    # How long before the first tick changes that follows from another calendar.
+    # The time between a calendar change and the first tick that the change can affect.
     replace_margin_ms: int = 4_000
-    # Whether a few rows are a backlog, and there are some.
+    # Whether backlog thresholds are scaled down, and clients create backlogs; see backlogs.py.
     has_bursts: bool = False
-    # Whether neighbours run and end together, see blocks.py. Goes with `has_bursts`.
+    # Whether executions with consecutive ids run and finish together; see blocks.py. Requires `has_bursts`.
     has_blocks: bool = False
-    # The share of `fault_s` in which nodes run mixed releases; 0: all begin with today's.
+    # The fraction of `fault_s` in which nodes run mixed releases. With 0, all nodes start on the current release.
     upgrade_share: float = 0.0
     # How far all clocks are ahead for a while, before they are corrected.
     ahead_ms: int = 0
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
     pauses_queues: bool = False
-    # Whether the clients are the replicas of deployments.py.
+    # Whether the clients are the Deployers of deployments.py.
     has_deployments: bool = False
-    # Whether sweeps follow each other at once, in steps so small that other commands come between them.
+    # Whether sweeps run back to back, in steps so small that other commands interleave with them.
     sweeps_always: bool = False
-    # 0: the nodes never compare their whole content.
+    # The interval at which nodes compare their whole content; 0 means never.
     verify_every_ms: int = 0
-    # Whether alert rules come and go.
+    # Whether alert rules are put and deleted.
     has_alerts: bool = False
-    # Whether jobs have two namespaces, and workers get tokens for one. There are two workers or more then.
+    # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
     has_namespaces: bool = False
-    # The seconds between two linearizable reads on each node; None: only clients read.
+    # The range of seconds between two linearizable reads on each node. With None, only clients read.
     read_pause_s: tuple[float, float] | None = None
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False, corrected: bool = False) -> "Settings":
-        """Each seed has some groups of faults and not others, so that each is met in company and alone."""
+        """Derives settings from a seed.
+
+        Each seed enables only some fault groups, so groups occur alone and combined.
+        """
         rng = random.Random(f"settings {seed}")
         groups = [group for group in GROUPS if rng.random() < 0.55] or ["crashes"]
         if corrected:
@@ -147,7 +150,7 @@ class Settings:
 
 
 def _drawn_retention(rng: random.Random) -> RetentionSettings:
-    """Often so short that much of a simulation is gone by its end."""
+    """Returns random retention settings, often so short that most rows are removed before the simulation ends."""
     if rng.random() < 0.35:
         return RetentionSettings()
     age_ms = rng.choice((0, 3_000, 10_000, 40_000))
@@ -159,7 +162,7 @@ def _drawn_retention(rng: random.Random) -> RetentionSettings:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A simulation that broke no promise."""
+    """The result of a simulation that passed all checks."""
 
     seed: int
     digest: str
@@ -169,7 +172,7 @@ class Outcome:
 
 
 class Simulation:
-    """Made and run once. `run` raises Violation."""
+    """One simulated cluster, which can be run once. `run` raises Violation."""
 
     def __init__(self, seed: int, directory: Path, settings: Settings) -> None:
         self.seed = seed
@@ -261,17 +264,17 @@ class Simulation:
         self._checks = self._checks_with_leader = 0
 
     def _rng(self, name: str) -> random.Random:
-        """A source of chance of its own for each part: more of one does not change the others."""
+        """Returns a separate generator for each component, so that extra draws in one do not affect the others."""
         return random.Random(f"{self.seed} {name}")
 
     def _reached_by(self, worker: int) -> list[SimNode]:
         count = self.settings.worker_reach
         return self._rng(f"reach {worker}").sample(self.nodes, count) if count else self.nodes
 
-    # --- the course of things ---------------------------------------------------------------------------------------
+    # --- the main loop ----------------------------------------------------------------------------------------------
 
     def run(self) -> Outcome:
-        # Collected between events, at the same places in every run, and less often than by itself.
+        # Garbage is collected explicitly between events, which is deterministic and cheaper than automatic collection.
         gc.disable()
         if self._corrections:
             self._corrections.plan(self._rng("corrections"), self.settings.fault_s)
@@ -307,7 +310,7 @@ class Simulation:
         )
 
     def close(self) -> None:
-        """Ends all lives, so that their files can be removed."""
+        """Stops all nodes, so that their files can be removed."""
         self.faults.pacing.is_over = True
         for node in self.nodes:
             node.on_stopped = lambda: None
@@ -318,10 +321,10 @@ class Simulation:
         gc.collect()
 
     def counts(self) -> str:
-        """What happened, for people."""
+        """Returns the statistics for the seed's summary line."""
         counts = self.witness.counts
         return (
-            f"led at {self._checks_with_leader} of {self._checks} looks, "
+            f"a leader at {self._checks_with_leader} of {self._checks} checks, "
             f"{len(self.ledger.jobs)} jobs, {counts.entries} entries, {counts.elections} elections, "
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
@@ -331,7 +334,7 @@ class Simulation:
         )
 
     def leader(self) -> SimNode | None:
-        """The leader of the highest term."""
+        """Returns the responsive leader with the highest term, or None."""
         leading = [node for node in self.nodes if node.is_responsive and node.leads]
         return max(leading, key=lambda node: node.replica.term, default=None)
 
@@ -363,7 +366,7 @@ class Simulation:
             raise Violation(f"a client: {self.loop.errors[0]}")
 
     def _check_periodically(self) -> None:
-        """What is too much work for every step."""
+        """Runs the checks that are too expensive for every step."""
         gc.collect(1)
         self._check_loops()
         up = [node for node in self.nodes if node.is_up and not node.was_corrupted]
@@ -373,12 +376,15 @@ class Simulation:
             StateView(engine.machine, engine.store, self.witness.history).check_indexes()
             if self._checks % SEARCH_EVERY_CHECKS == 1:
                 check_searches(engine.machine.view(), self._rng(f"search {self._checks}"))
-            self._on_call.look(engine.machine)
+            self._on_call.check(engine.machine)
 
     # --- the end ----------------------------------------------------------------------------------------------------
 
     def _finish(self) -> str:
-        """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
+        """Ends the faults, waits until all calls and work have drained, and runs the final checks.
+
+        Returns a summary.
+        """
         timeline = self.timeline
         timeline.note("faults are over", 0)
         self._on_call.is_open = self._access_admin.is_open = self._readers.is_open = False
@@ -388,12 +394,12 @@ class Simulation:
             self._upgrades.finish()
         self.faults.stop()
         self._until(RECOVER_US, self._is_healthy, "all nodes ready under one leader")
-        self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls are answered")
+        self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls have returned")
         timeline.run_until(timeline.now_us + LATE_US)
         self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
         until_ms = self.witness.cluster_ms
         self._until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
-        self._until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts are the breaches")
+        self._until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts match the breaches")
         self._until(RECOVER_US, self._is_converged, "all nodes have applied the same")
         self._check_periodically()
         machines = [node.live.engine.machine for node in self.nodes]
@@ -408,9 +414,9 @@ class Simulation:
             self._upgrades.compare_with_previous_release()
         timeline.note("ends", 0, engine.machine.digest.hex())
         if self._corrections:
-            return self._corrections.judge(StateView(engine.machine, engine.store))
+            return self._corrections.check(StateView(engine.machine, engine.store))
         if self.settings.has_deployments:
-            return deployments.judge(self.ledger, StateView(engine.machine, engine.store), until_ms)
+            return deployments.check_deployments(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
 
     def _is_healthy(self) -> bool:
@@ -441,7 +447,7 @@ class Simulation:
 
 
 def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = None) -> Outcome:
-    """Runs one seed in a directory of its own. Raises Violation, which tells how to run it again."""
+    """Runs one seed in a temporary directory. A Violation includes the trace and the command that reproduces it."""
     directory = Path(tempfile.mkdtemp(prefix="raftsched-sim-", dir=MEMORY if MEMORY.is_dir() else None))
     simulation = Simulation(seed, directory, settings or Settings.drawn(seed, fault_s=fault_s))
     try:
@@ -476,7 +482,9 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
 
 
 def commit() -> str:
-    """The commit of this working copy, short."""
+    """Returns the abbreviated commit of this working copy."""
+    if shutil.which("git") is None:
+        return "unknown"
     found = subprocess.run(
         ["git", "-C", str(ROOT), "describe", "--always", "--dirty"], capture_output=True, text=True, check=False
     )
@@ -485,7 +493,7 @@ def commit() -> str:
 
 @contextmanager
 def quiet_logs() -> Iterator[None]:
-    """Nodes log what goes wrong, and here that is the point."""
+    """Silences the nodes' logs, which would report every injected fault."""
     logger = logging.getLogger("raftsched")
     before = logger.disabled, logger.level
     logger.setLevel(logging.CRITICAL + 1)

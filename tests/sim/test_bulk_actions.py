@@ -1,4 +1,4 @@
-"""The simulator's checks of bulk actions and of the audit trail pass, and notice planted faults."""
+"""The simulator's checks of bulk actions and of the audit trail pass, and detect mutants."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def test_bulk_actions_end_despite_crashes() -> None:
 
 def test_an_action_that_passes_over_its_items_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bulk_loop, "find_items", lambda _view, action, _passed, **_bounds: ({}, action.newest_id))
-    with pytest.raises(Violation, match="has left out"):
+    with pytest.raises(Violation, match="has missed"):
         simulate(1, settings=BUSY)
 
 

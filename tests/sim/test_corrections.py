@@ -1,4 +1,4 @@
-"""Clocks that were ahead and are corrected."""
+"""The cluster recovers when clocks that were ahead are corrected."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -34,8 +34,8 @@ def wait(simulation: Simulation, seconds: int) -> None:
         ((0, 0, 0), 1, "ahead and have been set back"),
         ((0, 0, HOUR_MS), 1, "the clock of node 3 is 1:00:00 ahead of the cluster's"),
         ((0, HOUR_MS, HOUR_MS), 0, "the clock of node 1 is 1:00:00 behind the cluster's"),
-        ((HOUR_MS - 29_000,) * 3, 0, "jobs go on when they have caught up"),
-        ((-50 * YEAR_MS,) * 3, 0, "their date is long past"),
+        ((HOUR_MS - 29_000,) * 3, 0, "jobs resume when the nodes' clocks have caught up"),
+        ((-50 * YEAR_MS,) * 3, 0, "date is far in the past"),
     ],
 )
 def test_the_replicated_clock_follows_a_large_and_plausible_step_of_a_majority(

@@ -1,4 +1,4 @@
-"""Deployments under faults, and a planted bug that shows that their checker sees."""
+"""Concurrent deployments pass their checks under faults, and the checks detect mutants."""
 
 from dataclasses import replace
 

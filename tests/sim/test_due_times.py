@@ -1,4 +1,4 @@
-"""What the simulator takes for too early, to the millisecond."""
+"""The simulator's check for executions that fire too early is exact to the millisecond."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -21,7 +21,7 @@ def node(tmp_path: Path) -> Node:
 
 
 def fired(node: Node, *, is_around: bool) -> list[tuple[int, rows.ExecutionRow]]:
-    """Some executions, and from their scheduled time to when they were due."""
+    """Fires some jobs with jitter. Returns each execution with its offset from scheduled time to due time."""
     jobs = node.create(12, due_ms=SCHEDULED_MS, jitter_ms=WINDOW_MS, jitter_around=is_around)
     due_ms = {keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key) for key, _ in node.table("due")}
     node.now_ms = SCHEDULED_MS + WINDOW_MS

@@ -1,4 +1,4 @@
-"""What a cluster costs that has nothing to do: counted, since the time it takes is another on each machine."""
+"""An idle cluster does little work. The test counts rounds and messages, since CPU time depends on the machine."""
 
 from collections import Counter
 from pathlib import Path
@@ -41,9 +41,10 @@ def test_an_idle_cluster_does_little_more_than_send_heartbeats(tmp_path: Path) -
     simulation.timeline.run_until(WARM_UP_US + IDLE_S * SECOND_US)
     simulation.close()
 
-    # Two followers answer each heartbeat, and tell each other of themselves now and then.
+    # Two followers respond to each heartbeat, and occasionally send each other a status report.
     assert 4 * heartbeats * 0.95 < messages.total() / IDLE_S < 4 * heartbeats + 1.5
-    # The leader is woken to send them and by each answer, a follower by each; and either by little else.
+    # The leader wakes to send heartbeats and for each response. A follower wakes for each heartbeat. Little else wakes
+    # either.
     for node in simulation.nodes:
         wakes = 3 if node is leader else 1
         assert rounds[node.number] / IDLE_S < wakes * heartbeats + 3, f"node {node.number}"

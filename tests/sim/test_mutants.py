@@ -1,4 +1,4 @@
-"""The simulator finds what it is for: each known fault, put back, is noticed within a few seeds."""
+"""Mutation tests of the simulator: it must detect each injected bug within a few seeds."""
 
 import inspect
 from pathlib import Path
@@ -12,17 +12,18 @@ from tests.sim.mutants.schedule_mutants import SCHEDULE_MUTANTS
 from tests.sim.simulation import simulate
 from tests.sim.world.timeline import Violation
 
-# Most are caught by the first; those that need a rare coincidence by one of so many.
+# Most mutants are detected by their first seed. Those that need a rare coincidence get this many seeds.
 MOST_SEEDS = 12
 ALL_MUTANTS = [*GENERAL_MUTANTS, *RAFT_MUTANTS, *SCHEDULE_MUTANTS]
-# All bugs together take minutes, so the default tests look for those of Raft and a sample of the others.
+# All mutants together take minutes. The default run has the Raft mutants and every fourth other one. The rest are soak
+# tests.
 DEFAULT_MUTANTS = [*GENERAL_MUTANTS[::4], *RAFT_MUTANTS, *SCHEDULE_MUTANTS[::4]]
 
 
 @pytest.mark.parametrize(
-    "bug",
+    "mutant",
     [mutant if mutant in DEFAULT_MUTANTS else pytest.param(mutant, marks=pytest.mark.soak) for mutant in ALL_MUTANTS],
-    ids=lambda mutant: f"{mutant.broken}: {mutant.name}",
+    ids=lambda mutant: f"{mutant.name} ({mutant.broken})",
 )
 def test_a_mutant_is_detected(mutant: Mutant) -> None:
     others = []
@@ -37,9 +38,9 @@ def test_a_mutant_is_detected(mutant: Mutant) -> None:
     pytest.fail(f"not noticed in {MOST_SEEDS} seeds; other violations: {others}")
 
 
-@pytest.mark.parametrize("bug", ALL_MUTANTS, ids=lambda mutant: mutant.name)
+@pytest.mark.parametrize("mutant", ALL_MUTANTS, ids=lambda mutant: mutant.name)
 def test_the_code_that_a_mutant_patches_exists(mutant: Mutant) -> None:
-    """Planting raises AttributeError after a rename."""
+    """Patching raises AttributeError if the target was renamed."""
     with mutant.patch():
         pass
 

@@ -15,7 +15,7 @@ def _only_stored(queues: Queues, name: str, row: QueuePauseRow) -> None:
 
 def test_a_lease_from_a_paused_queue_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Queues, "pause", _only_stored)
-    # The periodic look would notice the fault too, and perhaps before a lease does.
+    # The periodic check would detect the mutant too, possibly before a lease does.
     monkeypatch.setattr(Simulation, "_check_periodically", lambda _: None)
     with pytest.raises(Violation, match="leased from a paused queue"):
         simulate(1, settings=Settings(pauses_queues=True, plan=FaultPlan(("workers",))))

@@ -1,4 +1,4 @@
-"""The simulator's own parts: order, loss, and what a power loss takes."""
+"""Unit tests of the simulator's components: network, timeline, event loop, disk and the check of dedup keys."""
 
 import random
 from pathlib import Path
@@ -24,7 +24,7 @@ def network(timeline: Timeline) -> Network:
 
 
 class End:
-    """One end of a connection, remembering."""
+    """One end of a connection, which records its messages and disconnections."""
 
     def __init__(self, connection: Connection, party: int) -> None:
         self.got: list[int] = []
@@ -124,7 +124,7 @@ def test_a_power_loss_undoes_the_newest_commit_alone(tmp_path: Path) -> None:
 
 
 def test_a_second_completion_of_a_key_is_a_violation_only_if_the_keep_times_overlap() -> None:
-    # Seed 7421518: the answer to the first took three seconds, and the key was free again after two.
+    # Seed 7421518: the response to the first completion took three seconds, and the key expired after two.
     book = KeyBook()
     later = Done(token=2, result=b"2", confirmed_ms=2_100, until_ms=4_100)
     book.confirm("key", later)

@@ -1,4 +1,4 @@
-"""Nodes bring their timings into the history of queues, also under faults."""
+"""Nodes record wait times and durations in the queue history, also under faults."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ from tests.sim.simulation import Settings, Simulation
 
 
 class Summing(Simulation):
-    """Adds up the history at the end."""
+    """A simulation that sums the queue history before it closes."""
 
     def close(self) -> None:
         machine = self.nodes[0].live.engine.machine

@@ -1,4 +1,4 @@
-"""Whole clusters under faults: some seeds in each run of the tests, and that a seed is all it takes to repeat one."""
+"""Runs a few seeds of the whole simulation, and checks that a seed is deterministic."""
 
 import os
 import re
@@ -20,7 +20,7 @@ from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
-# Simulated seconds with faults; what follows until all has drained comes on top.
+# The simulated seconds with faults. The final drain takes additional time.
 FAULT_S = 45.0
 
 
@@ -39,7 +39,7 @@ def test_a_cluster_keeps_its_promises_without_faults() -> None:
 def test_other_jobs_fire_ahead_of_a_tenants_backlog() -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(("crashes",)), has_bursts=True, favoured=("_create_burst",))
     assert _count("ahead", simulate(1, settings=settings)) > 0
-    # Without bursts, and with what is large as large as it is, nothing ever goes ahead.
+    # Without bursts, and with the production thresholds, nothing is fired ahead.
     assert _count("ahead", simulate(1, settings=replace(settings, has_bursts=False))) == 0
 
 
@@ -59,8 +59,8 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
 
     expect(due, "count_of", lambda value: value.startswith(rows.DUE_RETRY) and len(value) > 1)
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
-    expect(one_off_successes, "spawn_dependents", lambda _context, met: len(met) > 1)
-    expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._fed.intersection(lanes))
+    expect(one_off_successes, "spawn_downstreams", lambda _context, met: len(met) > 1)
+    expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._dominant.intersection(lanes))
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
     for seed in range(1, 6):
         simulate(seed, settings=settings)
@@ -92,7 +92,7 @@ def _count(what: str, outcome: Outcome) -> int:
 
 
 def test_the_same_seed_gives_the_same_events() -> None:
-    """In two processes whose hashes of strings differ."""
+    """Runs the seed in two processes with different string hashes."""
     command = [sys.executable, "-m", "tests.sim", "--seed", "7", "--minutes", "0.4"]
     outputs = []
     for hash_seed in ("1", "2"):

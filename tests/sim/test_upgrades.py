@@ -1,4 +1,4 @@
-"""Clusters with mixed levels keep their promises, and the simulator notices a missing gate."""
+"""Clusters with mixed releases keep their promises, and the simulator detects a missing level check."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from raftsched.node.upgrade import Upgrade
 from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
-from tests.released.releases import FIRST
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
@@ -17,10 +17,15 @@ from tests.sim.simulation import Settings, simulate
 from tests.sim.world.timeline import Violation
 
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
+RELEASE_OF_LEVEL_2 = next(release for release in RELEASES if release.level == levels.LEVEL_2)
 
 
-@pytest.mark.parametrize("seed", [101, 102])
-def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: int) -> None:
+# Only an upgrade from 0.2.0 or earlier runs the migration from level 2 to level 3.
+@pytest.mark.parametrize(("seed", "origin"), [(101, PREVIOUS), (102, RELEASE_OF_LEVEL_2)], ids=str)
+def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
+    seed: int, origin: Released, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upgrades, "ORIGIN", origin)
     simulate(seed, settings=replace(Settings.drawn(seed, fault_s=45.0), upgrade_share=0.4))
 
 
@@ -29,8 +34,23 @@ def test_a_cluster_keeps_its_promises_while_it_rises_from_level_1(monkeypatch: p
     simulate(103, settings=replace(Settings.drawn(103, fault_s=45.0), upgrade_share=0.4))
 
 
-def test_the_previous_release_replays_with_the_small_sizes_of_a_seed() -> None:
+@pytest.mark.parametrize("origin", RELEASES, ids=str)
+def test_each_release_replays_with_the_small_sizes_of_a_seed(origin: Released, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upgrades, "ORIGIN", origin)
     simulate(1, settings=replace(CALM, has_bursts=True))
+
+
+@pytest.mark.parametrize("wrong", ["raftsched.state.no_such_module.FULL", "raftsched.state.machine.NO_SUCH_CONSTANT"])
+def test_a_name_that_the_release_does_not_define_is_an_error(wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(upgrades._RELEASED_AS[str(PREVIOUS)], next(iter(upgrades._SIZES)), wrong)
+    with pytest.raises(LookupError, match=f"does not define {wrong}"):
+        upgrades.released_names(PREVIOUS)
+
+
+def test_a_size_without_a_released_name_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(upgrades._RELEASED_AS[str(PREVIOUS)], next(iter(upgrades._SIZES)))
+    with pytest.raises(LookupError, match="has no entry"):
+        upgrades.released_names(PREVIOUS)
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
 
 class AccessAdmin:
-    """Acts while `is_open`. Raises Violation if a revoked token comes back."""
+    """Acts while `is_open` is true. Raises Violation if a revoked token reappears."""
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
         self.is_open = True

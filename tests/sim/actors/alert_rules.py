@@ -1,4 +1,4 @@
-"""Puts and deletes alert rules through any node, and checks at the end that the leader has missed no breach."""
+"""A simulated operator who puts and deletes alert rules, and a final check that the leader has missed no alert."""
 
 import random
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ from tests.unit.state.support.machines import wrapped
 
 
 class AlertRules:
-    """Each rule watches a whole namespace, and has a name that is never used again."""
+    """Changes alert rules through random nodes. Each rule watches a whole namespace, and no rule name is reused."""
 
     def __init__(self, nodes: Sequence[SimNode], rng: random.Random) -> None:
         self._nodes = nodes
@@ -43,7 +43,7 @@ class AlertRules:
             node.live.submit_nowait(wrapped(operation), 1, lambda _result: None)
 
     def are_met(self, until_ms: int) -> bool:
-        """Whether the one-offs that ended by then have the timed alerts that they should have, and no others."""
+        """Whether the one-off jobs fired by `until_ms` have exactly the time-based alerts that the rules require."""
         machine = self._nodes[0].live.machine
         rules = [rule for rule in machine.alerts.rules.values() if rule.message.kind in alerts.TIMED_KINDS]
         return all(_is_met(machine, rule, until_ms) for rule in rules)
@@ -65,14 +65,14 @@ def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
         if last.status == ExecutionState.SUCCEEDED and is_open:
             return False
         is_dead = last.status == ExecutionState.DEAD_LETTER and not last.replayed_as
-        # A rule that has been full may have put the job into its summary.
+        # A rule that has reached its limit of open alerts may have counted the job in its summary alert instead.
         if is_dead and not rule.filled_ms and is_open != (rule.message.kind == alert_pb2.ALERT_KIND_SILENT):
             return False
     return True
 
 
 def _has_missed_its_run(machine: Machine, job_key: bytes, until_ms: int) -> bool:
-    """Whether a one-off has never run, and cannot run after upstreams that were all due by then."""
+    """Whether a one-off job never ran because its upstreams failed, all of which were due by `until_ms`."""
     view = machine.view()
     job = rows.JobRow.unpack(view.get(view.tables.jobs, job_key) or b"")
     if job.state != rows.JOB_UPSTREAM_FAILED or job.last_execution or job.created_ms > until_ms:

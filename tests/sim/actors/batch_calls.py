@@ -1,4 +1,7 @@
-"""Creates, claims and completions in bulk calls, each beside its own repetition."""
+"""Routes some creates, claims and completions through the bulk RPCs.
+
+Each bulk request contains its item twice, to exercise deduplication within one request.
+"""
 
 import zlib
 from collections.abc import Iterator
@@ -15,25 +18,25 @@ from tests.sim.world.timeline import Violation
 
 
 def goes_in_bulk(request: job_pb2.CreateJobRequest) -> bool:
-    """One in three does, however often it is sent."""
+    """Whether to use the bulk RPC. This is true for one request id in three, so a retry takes the same path."""
     return zlib.crc32(request.request_id.encode()) % 3 == 0
 
 
 async def create_in_bulk(
     jobs: JobService, request: job_pb2.CreateJobRequest, context: CallContext
 ) -> job_pb2.CreateJobResponse:
-    """As JobService.CreateJob. Both copies must come to the same job."""
+    """Behaves like JobService.CreateJob, but sends the request twice in bulk. Both copies must yield the same job."""
     bulk = job_pb2.BulkCreateJobsRequest(requests=[request, request])
     first, second = (await jobs.BulkCreateJobs(bulk, context)).outcomes  # type: ignore[arg-type]
     if first.HasField("error"):
         raise _error_of(first.error)
     if second.HasField("created") and second.created.job.id != first.created.job.id:
-        raise Violation(f"one request came to the jobs {first.created.job.id} and {second.created.job.id}")
+        raise Violation(f"one request created the jobs {first.created.job.id} and {second.created.job.id}")
     return first.created
 
 
 async def change_key(service: DedupService, request: Any, context: Any) -> Any:
-    """Answers like Claim or Complete. Every second request goes in bulk."""
+    """Behaves like the Claim or Complete RPC, but sends every second request through BulkChangeKeys."""
     is_claim = isinstance(request, dedup_pb2.ClaimRequest)
     if zlib.crc32(request.SerializeToString()) % 2:
         return await (service.Claim(request, context) if is_claim else service.Complete(request, context))
@@ -46,7 +49,7 @@ async def change_key(service: DedupService, request: Any, context: Any) -> Any:
 
 
 def _error_of(refusal: job_pb2.CreateError) -> RaftschedError:
-    """As the service raises it where it answers one request."""
+    """Converts the error of a bulk item to the exception that the single-item RPC would raise."""
     info, bad = error_details_pb2.ErrorInfo(), error_details_pb2.BadRequest()
     for detail in refusal.details:
         detail.Unpack(info)

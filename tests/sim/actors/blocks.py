@@ -1,4 +1,7 @@
-"""Workers that hold many executions and report them together, so that neighbours succeed, fail and retry as blocks."""
+"""Makes workers lease and report many executions together.
+
+Executions with consecutive ids then succeed, fail and retry as blocks, which exercises the state machine's batch paths.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,12 +17,13 @@ from tests.sim.world.timeline import MILLISECOND_US
 MOST_BLOCKS = 10
 BLOCK_EVERY_S = 4.0
 BLOCK = (12, 40)
-# Below the smallest burst, and above one Fire, so that a fed lane is not full at once.
+# The size at which a lane (a subqueue of ready executions) is full. It is below the smallest burst, and above the limit
+# of one Fire command, so that a single Fire does not fill a lane.
 _FULL = 16
 
 
 def _joined_report(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessage:
-    """The successes under each token form one block."""
+    """Like `report_message`, but merges the successes under each fencing token into one block."""
     message = report_message(batch, sequence)
     by_token: dict[int, worker_pb2.Completed] = {}
     for one in message.ack.leases:
@@ -31,9 +35,9 @@ def _joined_report(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
 
 @contextmanager
 def in_blocks() -> Iterator[None]:
-    """Overrides those sizes of `small_backlogs` that keep neighbours from sharing a row."""
+    """Overrides the sizes of `small_backlogs` that would keep consecutive executions from sharing a stored row."""
     with (
-        # Results gather for as long as a quick handler may run.
+        # Results are buffered for as long as a quick handler may run.
         mock.patch.multiple(worker, CONCURRENCY=60, GATHER_US=150 * MILLISECOND_US, report_message=_joined_report),
         mock.patch.object(handlers, "OWN_DELAY_SHARE", 0.03),
         mock.patch.multiple(fire_loop, FIRE_LIMIT=10, LIGHT_FIRE_LIMIT=14),

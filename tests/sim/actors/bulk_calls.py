@@ -1,4 +1,4 @@
-"""The bulk actions that simulated clients start, repeat and cancel. bulk_watch.py judges their steps."""
+"""The bulk actions that simulated clients start, repeat and cancel. bulk_watch.py checks their steps."""
 
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import JobNotFound, NodeTooOld, UnknownName
@@ -9,7 +9,7 @@ from tests.sim.world.timeline import Violation
 
 
 class BulkCalls(LifecycleCalls):
-    """A part of SimClient."""
+    """The mixin of SimClient that starts bulk actions."""
 
     async def _act_in_bulk(self) -> None:
         action = self._drawn_action()
@@ -39,7 +39,8 @@ class BulkCalls(LifecycleCalls):
         if action.kind in ON_EXECUTIONS:
             action.executions.handler = self._rng.choice(HANDLERS)
         else:
-            # Few jobs have names. The others stay under the strict accounting of jobs that nobody has touched.
+            # Few jobs have names. Bulk actions spare the unnamed jobs, so the strict final accounting still covers
+            # those.
             action.jobs.name_contains = "name-"
         return action
 

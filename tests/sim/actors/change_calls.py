@@ -1,4 +1,4 @@
-"""What simulated clients change: limits, jobs' settings and times, ranges that are run anew, jobs that are removed."""
+"""The calls by which simulated clients change limits, calendars and jobs, start backfills and delete jobs."""
 
 import asyncio
 import random
@@ -29,9 +29,9 @@ from tests.sim.world.timeline import Violation
 # How far back a backfill reaches.
 BACKFILL_MS = 120_000
 BACKFILL_EVERY_MS = 1_000
-# For a job to run ahead of its time.
+# The longest time that a client waits for a job with negative jitter to run before its scheduled time.
 LONGEST_WAIT_MS = 5_000
-# Of recurring jobs, each with the policies for missed occurrences that go with it.
+# `_POLICIES` pairs each overlap policy of a recurring job with the catch-up policies that it allows.
 _LATEST, _ALL, _NONE = (
     job_pb2.CATCH_UP_POLICY_LATEST,
     job_pb2.CATCH_UP_POLICY_ALL,
@@ -44,16 +44,19 @@ _POLICIES = (
     (job_pb2.OVERLAP_POLICY_QUEUE, (_LATEST, _ALL)),
     (job_pb2.OVERLAP_POLICY_REPLACE, (_LATEST, _NONE)),
 )
-# With a limit.
+# The overlap policies that accept an `overlap_limit`.
 _BOUNDED = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW)
 _POLICY_FIELDS = ("overlap", "overlap_limit", "catch_up", "catch_up_limit", "catch_up_interval", "catch_up_window")
 
 
 class ChangeCalls(BulkCalls):
-    """The part of SimClient that this file is about."""
+    """The mixin of SimClient that changes limits, calendars and jobs."""
 
     async def _put_limit(self) -> None:
-        """Wide enough for all to be done in time once nothing is wrong any more."""
+        """Puts or deletes a random limit.
+
+        Limits are high enough for all work to finish in time after the faults end.
+        """
         rng = self._rng
         scope, name = rng.choice(
             (
@@ -81,13 +84,13 @@ class ChangeCalls(BulkCalls):
         self._remember_for_duplicate(method, request)
 
     async def _put_calendar(self, name: str) -> None:
-        """With whatever it holds from now on."""
+        """Creates or replaces the calendar with new random content."""
         content = Content.drawn(self._rng, self._cluster_ms())
         request = self._with_request_id(calendar_pb2.PutCalendarRequest(calendar=content.message(name)))
         try:
             response = await self._call("put_calendar", request)
         except CalendarChanged:
-            # Several times in a row.
+            # Other clients changed the calendar concurrently, several times in a row.
             self._ledger.count("calendars refused")
         else:
             self._record_confirmation(response.index, "calendars")
@@ -95,18 +98,18 @@ class ChangeCalls(BulkCalls):
             self._ledger.calendars.add(name)
 
     async def _put_calendars(self, specs: Iterable[Spec]) -> None:
-        """Those that these schedules use, unless they are there, and now and then all the same."""
+        """Creates the missing calendars of these schedules, and occasionally replaces an existing calendar."""
         for name in sorted({name for spec in specs for name in spec.calendar_names}):
             if name not in self._ledger.calendars or self._rng.random() < 0.1:
                 await self._put_calendar(name)
 
     async def _change_calendar(self) -> None:
-        """Days and windows come and go while schedules use it."""
+        """Replaces the dates and windows of a random calendar, which schedules may be using."""
         if self._ledger.calendars:
             await self._put_calendar(self._rng.choice(sorted(self._ledger.calendars)))
 
     async def _delete_calendar(self) -> None:
-        """Refused while a schedule uses it, which StateView checks."""
+        """Tries to delete a calendar. The cluster must refuse while a schedule uses it, which StateView checks."""
         if not self._ledger.calendars:
             return
         name = self._rng.choice(sorted(self._ledger.calendars))
@@ -121,7 +124,7 @@ class ChangeCalls(BulkCalls):
             self._remember_for_duplicate("delete_calendar", request)
 
     async def _update(self) -> None:
-        """Another priority or payload, other policies, another schedule, or the one that it has already."""
+        """Updates a job's priority, payload, jitter, policies or schedule. The schedule may equal the current one."""
         record = self._pick_job()
         if record is None:
             return
@@ -139,7 +142,7 @@ class ChangeCalls(BulkCalls):
             if isinstance(error, InvalidField):
                 check_became_invalid(error)
             if isinstance(error, NameTaken) and not record.name:
-                raise Violation(f"{record.key} has no name that another could have taken") from error
+                raise Violation(f"{record.key} got NameTaken, but has no name") from error
             self._ledger.count(f"updates refused {type(error).__name__}")
         except JobNotFound:
             self._check_deleted(record)
@@ -152,7 +155,7 @@ class ChangeCalls(BulkCalls):
                 raise Violation(f"job {record.job_id} was given the schedule {spec}, and never had it")
 
     async def _wait_until_due(self, record: JobRecord, tick_ms: int) -> None:
-        """If the job runs soon for that tick, and before it: until between the two."""
+        """If negative jitter makes the job due shortly before `tick_ms`, sleeps until between due time and tick."""
         early_ms = -min(0, self._offset_ms(record))
         wait_ms = tick_ms - self._rng.randint(0, early_ms) - self._cluster_ms()
         if early_ms and 0 < wait_ms < LONGEST_WAIT_MS:
@@ -162,10 +165,10 @@ class ChangeCalls(BulkCalls):
         return offset_ms((record.settings, *record.later_jitters)[-1], record.job_id)
 
     def _draw_update(self, record: JobRecord, job: job_pb2.Job) -> list[str]:
-        """Fills the message; the fields that it sets."""
+        """Fills `job` with a random change, and returns the names of the changed fields."""
         rng = self._rng
         kind = rng.random()
-        # One that is through begins anew with its schedule.
+        # Jobs with `max_runs` keep their schedule, because a new schedule would restart a completed job.
         is_early = record.is_recurring and self._offset_ms(record) < 0
         can_change = record.is_recurring and not record.settings.max_runs and not record.is_node
         if can_change and kind < (0.55 if is_early else 0.35):
@@ -217,7 +220,7 @@ class ChangeCalls(BulkCalls):
             self._remember_for_duplicate("reschedule", request, record)
 
     async def _backfill(self) -> None:
-        """Of the last minutes, as far as the schedule has left them behind."""
+        """Backfills a random range of the last few minutes for a recurring job."""
         records = [one for one in self._ledger.jobs.values() if one.job_id and one.is_recurring and not one.is_node]
         if not records:
             return
@@ -242,7 +245,7 @@ class ChangeCalls(BulkCalls):
             self._remember_for_duplicate("backfill", request, record, response.backfill.id)
 
     async def _cancel_backfill(self) -> None:
-        """One of those that were asked for lately; most have ended."""
+        """Cancels a recently created backfill. Most of these have already finished."""
         begun = [one for one in self._recent_requests if one.method == "backfill"]
         if not begun:
             return
@@ -258,7 +261,7 @@ class ChangeCalls(BulkCalls):
             self._remember_for_duplicate("cancel_backfill", request, one.record)
 
     async def _delete(self) -> None:
-        """Not of a workflow: what depends on others is judged by them."""
+        """Deletes a job. Workflow steps are spared, because the final check of a step needs its upstreams."""
         record = self._pick_job()
         if record is None or record.is_node or self._rng.random() < 0.5:
             return
@@ -277,14 +280,16 @@ class ChangeCalls(BulkCalls):
 
 
 def check_became_invalid(error: InvalidField) -> None:
-    """Whether a calendar was deleted meanwhile, or the schedule's end has come: all else that simulated clients ask for
-    is valid."""
+    """Raises Violation unless the request became invalid in flight: a calendar was deleted, or the schedule ended.
+
+    All other requests of simulated clients are valid.
+    """
     if "calendars[" not in error.field and not error.field.endswith("end"):
         raise Violation(f"refused as not valid: {error.field} {error}") from error
 
 
 def set_schedule(record: JobRecord, job: job_pb2.Job) -> str:
-    """Gives the message the record's schedule; the name of the field."""
+    """Copies the record's schedule into `job`, and returns the name of the field that it set."""
     if record.spec is not None:
         return record.spec.put_into(job)
     job.run_at.FromMilliseconds(record.due_ms)
@@ -292,7 +297,7 @@ def set_schedule(record: JobRecord, job: job_pb2.Job) -> str:
 
 
 def draw_dependent_settings(record: JobRecord, rng: random.Random) -> None:
-    """For a job that waits for others: some of those that run for each of their ticks have settings for that."""
+    """Gives some recurring dependent jobs an overlap policy, and some of those a `pause_after_failures`."""
     if record.follows_ticks and rng.random() < 0.5:
         record.overlap = draw_overlap(record.settings, rng)
         if rng.random() < 0.3:
@@ -300,7 +305,7 @@ def draw_dependent_settings(record: JobRecord, rng: random.Random) -> None:
 
 
 def draw_overlap(settings: job_pb2.Job, rng: random.Random) -> int:
-    """For a job that runs for each tick of others; gives `settings` the bound that goes with it."""
+    """Returns a random overlap policy for a recurring dependent job, and may set `overlap_limit` in `settings`."""
     overlap = rng.choice(_POLICIES)[0]
     if overlap in _BOUNDED and rng.random() < 0.5:
         settings.overlap_limit = rng.randint(1, 4)
@@ -308,7 +313,7 @@ def draw_overlap(settings: job_pb2.Job, rng: random.Random) -> int:
 
 
 def draw_policies(settings: job_pb2.Job, rng: random.Random) -> tuple[int, int]:
-    """For overlaps and for missed occurrences, which go together; gives `settings` the bounds that go with them."""
+    """Returns a random compatible pair of overlap and catch-up policies, and may set their limits in `settings`."""
     overlap, catch_ups = rng.choice(_POLICIES)
     catch_up = rng.choice(catch_ups)
     if overlap in _BOUNDED and rng.random() < 0.5:
@@ -324,11 +329,11 @@ def draw_policies(settings: job_pb2.Job, rng: random.Random) -> tuple[int, int]:
 
 
 def draw_jitter(settings: job_pb2.Job, rng: random.Random, *, often: bool) -> None:
-    """None, or one around the scheduled times or after them: that only for recurring jobs."""
+    """May give `settings` a jitter around the scheduled time. With `often`, it may also choose a pure delay."""
     if rng.random() < (0.35 if often else 0.15):
-        # Shorter than half the time between two ticks.
+        # The jitter is shorter than half the time between two ticks.
         settings.jitter.FromMilliseconds(rng.choice((300, 500)))
         settings.jitter_mode = job_pb2.JITTER_MODE_AROUND
     elif often and rng.random() < 0.15:
-        # Shorter than any deadline.
+        # The jitter is shorter than any start deadline.
         settings.jitter.FromMilliseconds(rng.choice((500, 4_000)))

@@ -1,4 +1,8 @@
-"""Simulated clients: create, repeat, contradict themselves, cancel, replay and read, through any node."""
+"""Simulated clients that make random API calls through any node.
+
+They create, change, cancel, replay and read jobs, and they also repeat requests and reuse request ids. They record
+requests and confirmations in the ledger, which the final checks compare with the cluster's state.
+"""
 
 import asyncio
 import random
@@ -39,23 +43,23 @@ from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import Timeline, Violation
 
 CALL_TIMEOUT_S = 6.0
-# So often a call without an outcome is made again.
+# How often a call is tried while its outcome is unknown.
 MOST_TRIES = 6
 PAUSE_S = (0.1, 2.5)
-# Request ids are kept for as long, where anything is removed: longer than it takes to give a call up.
+# How long request ids are kept in seeds with short retention. This is longer than a client retries a call.
 REQUEST_ID_AGE_MS = 90_000
 REPEATS_WITHIN_MS = 30_000
-# Recurring jobs alive at once, over all clients: they run for as long as the simulation does.
+# The limit on live recurring jobs across all clients. These jobs keep running until the simulation ends.
 MOST_RECURRING = 14
 NAMES = tuple(f"name-{number}" for number in range(6))
 
 
 class NoResponse(Exception):
-    """The node, or the way to it, failed meanwhile: nobody knows what became of the call."""
+    """The node or the network failed during the call, so the outcome is unknown."""
 
 
 class SimClient(ChangeCalls):
-    """Makes one call after the other, for as long as `is_open` says."""
+    """Makes one random call after another while `is_open` is true."""
 
     def __init__(
         self,
@@ -73,7 +77,7 @@ class SimClient(ChangeCalls):
         self.is_open = True
         self.has_ended = False
         self.pause_s = PAUSE_S
-        # Names of what is asked for more often than anything else.
+        # The names of the methods that are chosen much more often than the others.
         self.favoured: tuple[str, ...] = ()
         self.has_bursts = self.has_namespaces = False
         self._nodes = nodes
@@ -129,7 +133,7 @@ class SimClient(ChangeCalls):
                 self._ledger.count("calls given up")
         self.has_ended = True
 
-    # --- what it asks for -------------------------------------------------------------------------------------------
+    # --- operations -------------------------------------------------------------------------------------------------
 
     async def _create(self) -> None:
         record = self._record()
@@ -138,7 +142,7 @@ class SimClient(ChangeCalls):
         await self._submit_creation([record])
 
     async def _create_due(self) -> None:
-        """A lone job that is due at once, which its node fires and leases in the entry that creates it."""
+        """Creates a single job that is due at once. The node fires and leases it in the entry that creates it."""
         record = self._record(depends=True)
         record.due_ms = record.asked_ms - self._rng.randint(0, 500)
         draw_settings(record, self._rng)
@@ -148,7 +152,7 @@ class SimClient(ChangeCalls):
         await self._submit_creation([self._record() for _ in range(self._rng.randint(2, 12))])
 
     async def _create_workflow(self) -> None:
-        """All that has no upstream has the same schedule; the others depend on some of those before them."""
+        """Creates a workflow. Recurring roots share one schedule, and every other step depends on earlier steps."""
         rng = self._rng
         roots = [self._record() for _ in range(rng.randint(1, 2))]
         for other in [root for root in roots if root.is_recurring != roots[0].is_recurring]:
@@ -169,7 +173,7 @@ class SimClient(ChangeCalls):
         await self._submit_creation(records)
 
     async def _create_dependent(self) -> None:
-        """One that depends on jobs that are there already, of workflows or not, ended or not."""
+        """Creates a job that depends on existing jobs, which may be workflow steps and may have finished."""
         rng = self._rng
         known = [one for one in self._ledger.jobs.values() if one.job_id and not one.is_delete_asked]
         lately = [one for one in known if not one.is_recurring][-15:]
@@ -190,12 +194,12 @@ class SimClient(ChangeCalls):
         await self._submit_creation([record])
 
     def _is_any_gone(self, upstreams: list[str]) -> bool:
-        """Whether one of these jobs is, or may be."""
+        """Whether any of these jobs may have been deleted, or removed by retention."""
         records = [self._ledger.jobs[key] for key in upstreams]
         return any(one.is_delete_asked or one.job_id in self._ledger.archive.jobs for one in records)
 
     async def _create_burst(self) -> None:
-        """Many of one tenant that are due at once, of which one at a time may run, beside a few of others."""
+        """Creates a backlog for one tenant with a concurrency limit of one, and a few jobs of other tenants."""
         rng = self._rng
         most = min(MOST_BURSTS, 1 + int(self._timeline.now_s / BURST_EVERY_S))
         if not self.has_bursts or self._ledger.calls.get("bursts", 0) >= most:
@@ -214,13 +218,13 @@ class SimClient(ChangeCalls):
         await self._submit_creation(others)
 
     async def _create_block(self) -> None:
-        """Similar neighbours that are due at once, beside a burst: a batch, or the roots of a workflow."""
+        """Creates a burst, and then similar jobs with consecutive ids and one due time, as a batch or a workflow."""
         rng = self._rng
         if self._ledger.calls.get("blocks", 0) >= min(MOST_BLOCKS, 1 + self._timeline.now_s // BLOCK_EVERY_S):
             return
         self._ledger.count("blocks")
         await self._create_burst()
-        # Fire is behind at once with jobs that are overdue.
+        # Overdue jobs put the fire loop behind immediately.
         due_ms = (self._cluster_ms() or self._timeline.true_ms) + rng.choice((-100, -100, 3_000))
         handler, is_workflow = rng.choice(("quick", "flaky", "flaky", "broken")), rng.random() < 0.5
         records = [self._record(depends=True) for _ in range(rng.randint(*BLOCK))]
@@ -234,7 +238,7 @@ class SimClient(ChangeCalls):
         await self._submit_creation(records)
 
     async def _repeat(self) -> None:
-        """The same request again: the same jobs, not new ones."""
+        """Repeats a confirmed create request, which must return the same jobs."""
         records = self._confirmed_request()
         if not records:
             return
@@ -245,22 +249,22 @@ class SimClient(ChangeCalls):
             return
         except InvalidField as error:
             raise Violation(
-                f"request {records[0].request_id} was confirmed, and repeated is not valid: {error}"
+                f"request {records[0].request_id} was confirmed, but its repeat is invalid: {error}"
             ) from error
         ids = [response.job.id] if len(records) == 1 else list(response.job_ids)
         if not response.existed or ids != [record.job_id for record in records]:
             raise Violation(f"request {records[0].request_id} repeated: {ids}, existed {response.existed}")
 
     def _check_removed(self, records: list[JobRecord]) -> None:
-        """Their request was answered so."""
-        # An update may have changed what follows the job's key.
+        """Raises Violation unless all these jobs were deleted or removed. Called when their create got JobNotFound."""
+        # A payload starts with the job's key. An update may have changed the rest.
         gone = {payload.partition("/")[0] for payload in self._ledger.archive.payloads.values()}
         if not all(record.is_delete_asked or record.key in gone for record in records):
             raise Violation(f"the jobs of request {records[0].request_id} were created and are not there")
         self._ledger.count("creates of what is removed")
 
     async def _reuse_request_id(self) -> None:
-        """Another request under the same key."""
+        """Reuses a confirmed request id with a different payload, which must be refused."""
         records = self._confirmed_request()
         if not records:
             return
@@ -272,9 +276,9 @@ class SimClient(ChangeCalls):
         except IdempotencyConflict:
             return
         except InvalidField:
-            # It is another request, whose schedule's end has come.
+            # The cluster validated it as a new request, and its schedule has ended in the meantime.
             return
-        raise Violation(f"request {records[0].request_id} was taken with another content")
+        raise Violation(f"request {records[0].request_id} was accepted with different content")
 
     async def _cancel(self) -> None:
         records = [record for record in self._ledger.jobs.values() if record.job_id]
@@ -305,12 +309,12 @@ class SimClient(ChangeCalls):
         try:
             response = await self._call("dead_letters", request)
         except UnknownName:
-            # Nobody has created a job yet.
+            # No client has created a job yet.
             return
         dead = [letter.execution.id for letter in response.dead_letters]
         if not dead:
             return
-        # Of the others none ever succeeds.
+        # Replays of the handlers in FAILING never succeed.
         hopeful = [one.execution.id for one in response.dead_letters if one.handler not in FAILING]
         if hopeful and self._rng.random() < 0.6:
             dead = hopeful
@@ -318,7 +322,7 @@ class SimClient(ChangeCalls):
         try:
             replayed = await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=chosen))
         except (IllegalTransition, ExecutionNotFound):
-            # Its job was cancelled, or deleted, or another has replayed it.
+            # The job was cancelled or deleted, or another client has replayed the dead letter.
             return
         self._ledger.response_index = max(self._ledger.response_index, replayed.index)
         for old, new in zip(chosen, replayed.new_execution_ids, strict=True):
@@ -327,7 +331,7 @@ class SimClient(ChangeCalls):
             self._ledger.count("replays")
 
     async def _read(self) -> None:
-        """A linearizable read sees all that was confirmed, to anybody, before it was asked for."""
+        """Checks that a linearizable read sees every change that was confirmed to any client before the read began."""
         records = [record for record in self._ledger.jobs.values() if record.job_id]
         known = self._ledger.response_index
         request = job_pb2.GetJobRequest()
@@ -352,7 +356,7 @@ class SimClient(ChangeCalls):
     # --- creating ---------------------------------------------------------------------------------------------------
 
     def _record(self, *, depends: bool = False) -> JobRecord:
-        """A job with a random handler and, unless it depends on others, schedule."""
+        """Adds a job with a random handler to the ledger. Unless `depends`, it also gets a schedule and settings."""
         rng = self._rng
         self._ledger.jobs_asked += 1
         record = JobRecord(
@@ -375,7 +379,7 @@ class SimClient(ChangeCalls):
                 record.settings.pause_after_failures = rng.randint(1, 3)
             record.spec = Spec.drawn(rng, now_ms)
         else:
-            # In whole seconds many fall on the same one.
+            # Due times are whole seconds, so that many jobs are due together.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
             draw_settings(record, rng)
@@ -395,7 +399,7 @@ class SimClient(ChangeCalls):
             if isinstance(error, InvalidField):
                 check_became_invalid(error)
             if self._tries == 1:
-                # Otherwise an earlier try may be on its way, and find the name free again.
+                # After a retry, an earlier try could still be in flight and find the name free.
                 for record in records:
                     del self._ledger.jobs[record.key]
             self._ledger.count(f"creates refused {type(error).__name__}")
@@ -406,7 +410,7 @@ class SimClient(ChangeCalls):
                 if self._tries == 1:
                     del self._ledger.jobs[records[0].key]
                 return
-            # It took so long to learn of it.
+            # The response took so long that the jobs were created and removed in the meantime.
             self._check_removed(records)
             return
         ids = [response.job.id] if len(records) == 1 else list(response.job_ids)
@@ -421,7 +425,7 @@ class SimClient(ChangeCalls):
         self._ledger.count("creates")
 
     def _confirmed_request(self) -> list[JobRecord]:
-        """All jobs of a random request that was confirmed."""
+        """Returns the jobs of a random recent create request that was confirmed, or an empty list."""
         confirmed = [record for record in self._ledger.jobs.values() if record.job_id]
         if not confirmed:
             return []
@@ -433,7 +437,7 @@ class SimClient(ChangeCalls):
     # --- calls ------------------------------------------------------------------------------------------------------
 
     async def _call(self, method: str, request: Message) -> Any:
-        """The response, or the error that says what is. Tries again, elsewhere, while the outcome is unknown."""
+        """Returns the response, or raises a definite error. Retries on random nodes while the outcome is unknown."""
         for self._tries in range(1, MOST_TRIES + 1):
             try:
                 return await self._try(method, request, self._rng.choice(self._nodes))
@@ -446,7 +450,7 @@ class SimClient(ChangeCalls):
         raise NoResponse
 
     async def _try(self, method: str, request: Message, node: SimNode) -> Any:
-        """One call to one node. Raises its error, or NoResponse."""
+        """Makes one call to one node. Raises the node's error, or NoResponse."""
         pending: asyncio.Future[CallResult] = self._loop.create_future()
         if not self._network.can_reach(self.number, node.number) or not node.is_up:
             await asyncio.sleep(0.01)
@@ -456,18 +460,18 @@ class SimClient(ChangeCalls):
         data = request.SerializeToString()
         request_type = type(request)
 
-        def deliver(answer: CallResult) -> None:
+        def deliver(result: CallResult) -> None:
             if not pending.done():
-                pending.set_result(answer)
+                pending.set_result(result)
 
-        def answer(found: CallResult) -> None:
+        def respond(found: CallResult) -> None:
             if (node.number, self.number) not in self._network.cuts:
                 delay_us = self._network.delay_us(node.number, self.number)
                 self._timeline.after(delay_us, lambda: deliver(found))
 
         def arrive() -> None:
             if node.is_up and node.lives == life and (self.number, node.number) not in self._network.cuts:
-                node.serve(method, request_type.FromString(data), deadline_s, answer)
+                node.serve(method, request_type.FromString(data), deadline_s, respond)
 
         self._timeline.after(self._network.delay_us(self.number, node.number), arrive)
         try:

@@ -8,12 +8,12 @@ from tests.sim.actors.change_calls import draw_jitter, set_schedule
 from tests.sim.actors.handlers import FATAL, RUN_TIMEOUT_MS, max_attempts
 from tests.sim.checks.ledger import JobRecord
 
-# The namespace beside the default.
+# The second namespace.
 SHOP = "shop"
 
 
 def creation(records: list[JobRecord]) -> tuple[str, Any]:
-    """The request for these jobs."""
+    """Returns the method name and the request that create these jobs."""
     jobs = [job_of(record) for record in records]
     if records[0].is_node:
         nodes = [
@@ -27,7 +27,7 @@ def creation(records: list[JobRecord]) -> tuple[str, Any]:
 
 
 def draw_settings(record: JobRecord, rng: random.Random) -> None:
-    """What any job may have."""
+    """Draws the settings that apply to both one-off and recurring jobs."""
     settings = record.settings
     if rng.random() < 0.3:
         settings.priority, settings.tenant = rng.randrange(10), rng.choice(("", "a", "b"))
@@ -43,7 +43,7 @@ def draw_settings(record: JobRecord, rng: random.Random) -> None:
 
 
 def draw_namespace(records: list[JobRecord], rng: random.Random) -> None:
-    """Puts the jobs of one request into the shop, half of the time. Names and calendars stay in the default."""
+    """Moves half of all requests to the second namespace. Jobs with names or calendars stay in the default one."""
     if rng.random() < 0.5 and not any(one.name or (one.spec and one.spec.calendar_names) for one in records):
         for record in records:
             record.settings.namespace = SHOP

@@ -1,6 +1,7 @@
-"""Replicas that apply changing versions of one application at once, an operator among them, and their judgement.
+"""Simulated replicas of one application that concurrently apply changing versions of it, and their final check.
 
-The usual accounting knows one job for each payload, so seeds with deployments have their own clients and checks.
+The replicas also pause, trigger and cancel its workflows. The usual accounting assumes one job per payload, which a
+replacement breaks, so seeds with deployments use these clients and checks instead.
 """
 
 import asyncio
@@ -22,7 +23,10 @@ _ACTIONS = ("Pause", "Resume", "Resume", "Trigger", "Trigger", "Cancel", "Delete
 
 
 class Deployer(SimClient):
-    """Leaves the workflow "steady" alone, pauses "held" for good, and does anything to "wild"."""
+    """Applies the application and acts on its workflows.
+
+    It never acts on "steady", pauses "held" permanently, and takes random actions on "wild".
+    """
 
     async def _run(self) -> None:
         choices = (
@@ -57,7 +61,7 @@ class Deployer(SimClient):
         await self._call("Apply", apply_pb2.ApplyRequest(application="other", jobs=[foreign], prune=True))
 
     async def _cancel_by_name(self) -> None:
-        """Sends the same cancel again after the name has passed to a new job."""
+        """Repeats a cancel by name after the name has passed to a new job. The repeat must not cancel the new job."""
         passing = job("passing", name="passing", cron={"expression": "0 0 29 2 *"})
         cancel = self._with_request_id(job_pb2.CancelJobRequest(name=job_pb2.JobName(name="passing")))
         began_ms, cancelled = self._cluster_ms(), set()
@@ -86,7 +90,7 @@ class Deployer(SimClient):
 
 
 def check_deployments(ledger: Ledger, view: StateView, until_ms: int) -> str:
-    """Follows each name through all jobs that have had it. Raises Violation."""
+    """Checks each name across all jobs that have had it. Returns a summary, or raises Violation."""
     archive = ledger.archive
     jobs = view.jobs()
     payloads = {keys.unpack_id(key): value.decode() for key, value in view.table("payloads")} | archive.payloads
@@ -106,7 +110,7 @@ def check_deployments(ledger: Ledger, view: StateView, until_ms: int) -> str:
     live = Counter(payloads[number] for number, row in jobs.items() if row.state in _LIVE)
     if max(live.values(), default=1) > 1:
         raise Violation(f"a name has two jobs: {live}")
-    # A replaced workflow waits while one of its runs stands at a paused step.
+    # A replaced workflow keeps retiring while one of its runs is blocked at a paused step.
     awaiting = {
         declared_keys.unpack_operation(walk_key)[0]
         for key, walk_key in view.table("declared")

@@ -1,4 +1,4 @@
-"""What handlers ask for while they run: keys, so that something is done once, and results of what ran before them."""
+"""The calls that simulated handlers make while they run: claiming dedup keys, and reading upstream results."""
 
 import random
 from collections.abc import Callable
@@ -21,7 +21,11 @@ KEEP_MS = (2_000, 60_000)
 
 
 class HandlerCalls:
-    """Of one worker. `guard()` gives what runs a call while the worker lives on, and is not stalled."""
+    """Makes the handler calls of one worker.
+
+    `guard()` returns a wrapper for callbacks. The wrapper drops a callback if the worker has crashed since, and defers
+    it while the worker is stalled.
+    """
 
     def __init__(
         self,
@@ -49,7 +53,10 @@ class HandlerCalls:
         self._timeline.after(delay_us, lambda: run(call))
 
     def _call(self, method: str, request: Message, then: Callable[[CallResult], None]) -> None:
-        """Asks any node; without an answer in time, `then` gets an empty one. Nobody is told in another life."""
+        """Calls a random node, and passes the result to `then`.
+
+        A timeout gives an empty result. `then` is not called if the worker has crashed in the meantime.
+        """
         number, node, run = self._number, self._rng.choice(self._nodes), self._guard()
         waiting = [then]
 
@@ -71,12 +78,12 @@ class HandlerCalls:
     # --- keys -------------------------------------------------------------------------------------------------------
 
     def do_once(self, leased: LeasedExecution, then: Callable[[bool], None]) -> None:
-        """Claims a key, does what takes a moment, and completes it. `then(whether it is done)`."""
+        """Claims a dedup key, works briefly, and completes the key. `then` receives whether the key is completed."""
         rng = self._rng
         key = (
             f"{leased.key}/{leased.scheduled_for_ms}" if rng.random() < 0.5 else f"shared-{rng.randrange(SHARED_KEYS)}"
         )
-        # Each namespace has keys of its own.
+        # Dedup keys are scoped by namespace, so the ledger needs distinct names.
         key += self._ledger.jobs[leased.key].settings.namespace
         keep_ms = rng.choice(KEEP_MS)
         known = self._ledger.keys.done.get(key)
@@ -105,7 +112,7 @@ class HandlerCalls:
         if known is None or known.until_ms <= self._cluster_ms():
             return
         if response.claimed or not response.completed or response.result != known.result:
-            raise Violation(f"key {key} was done by {known.token}, and {leased.token} was told {response}")
+            raise Violation(f"key {key} was completed by {known.token}, but {leased.token} got {response}")
 
     def _complete(self, leased: LeasedExecution, key: str, keep_ms: int, then: Callable[[bool], None]) -> None:
         result = f"{key} by {leased.token}".encode()
@@ -131,7 +138,7 @@ class HandlerCalls:
     # --- results ----------------------------------------------------------------------------------------------------
 
     def read_upstream(self, leased: LeasedExecution) -> None:
-        """The result of one that ran before it, which must be what that one returned."""
+        """Reads the result of a random upstream execution, and checks that this execution could have returned it."""
         execution = self._rng.choice(leased.upstreams)
         request = execution_pb2.GetResultRequest(execution_id=execution, read=job_pb2.ReadOptions(linearizable=True))
 
@@ -153,10 +160,10 @@ class HandlerCalls:
 
 
 def result_of(execution: int, token: int) -> str:
-    """What a run returns: every second execution something."""
+    """Returns the result of a successful attempt. Executions with even ids return an empty result."""
     return f"{execution} under {token}" if execution % 2 else ""
 
 
 def is_result_of(result: str, execution: int) -> bool:
-    """Whether some run of the execution may have returned it."""
+    """Whether some attempt of the execution could have returned `result`."""
     return result.startswith(f"{execution} under ") if execution % 2 else not result

@@ -1,4 +1,4 @@
-"""How the handlers of simulated jobs behave, by name."""
+"""Defines the behaviour of each simulated handler: how long it runs, and how it ends."""
 
 import random
 
@@ -20,25 +20,25 @@ HANDLERS = (
     "moody",
     "moody",
 )
-# Claims a key first.
+# This handler claims a dedup key first.
 ONCE = "once"
-# Fails for good in every second execution, so that a replay may well succeed.
+# This handler fails permanently in executions with even ids, so a replay may succeed.
 MOODY = "moody"
-# These may become dead letters, and may not.
+# These handlers may either succeed or produce a dead letter.
 UNSURE = ("timed", ONCE, MOODY)
-# These never succeed, so that what they leave behind are dead letters.
+# These handlers never succeed, so they produce dead letters.
 FAILING = ("broken", "fussy")
-# What "fussy" ones fail with, after which they are not to be tried again.
+# The non-retryable error class that the "fussy" handler raises.
 FATAL = "sim.Fatal"
-# "timed" ones often take longer.
+# The "timed" handler exceeds this timeout in half of its attempts.
 RUN_TIMEOUT_MS = 3_000
 LONGEST_DELAY_MS = 3_000
-# The share of "flaky" failures that ask for a delay of their own.
+# The fraction of "flaky" failures that request a specific retry delay.
 OWN_DELAY_SHARE = 0.3
 
 
 def duration_us(handler: str, rng: random.Random) -> int:
-    """How long one runs."""
+    """Returns a random duration for one attempt of the handler."""
     quick_us = rng.randint(MILLISECOND_US, 150 * MILLISECOND_US)
     if handler == "slow":
         return rng.randint(600 * MILLISECOND_US, 6 * SECOND_US)
@@ -48,12 +48,12 @@ def duration_us(handler: str, rng: random.Random) -> int:
 
 
 def max_attempts(handler: str) -> int:
-    """As its jobs are created."""
+    """Returns the `max_attempts` with which jobs of this handler are created."""
     return 6 if handler in ("flaky", *UNSURE) else 3
 
 
 def outcome(leased: LeasedExecution, rng: random.Random, *, ended_ms: int, cluster_ms: int) -> Result:
-    """How a run that was let go on to its end ends."""
+    """Returns the result of an attempt that ran to completion."""
     handler, spread = leased.handler, len(leased.key)
     fails = handler in FAILING or (handler == "flaky" and leased.attempt <= spread % 3)
     fails = fails or (handler == ONCE and not leased.is_done) or (handler == MOODY and leased.execution % 2 == 0)

@@ -1,4 +1,7 @@
-"""What simulated clients ask of jobs that are there: pause, resume, trigger, cancel or retry one execution."""
+"""The calls by which simulated clients pause, resume and trigger jobs, and cancel or retry one execution.
+
+This module also sends late duplicates of confirmed requests.
+"""
 
 import asyncio
 import random
@@ -29,32 +32,32 @@ _OVER = (
     execution_pb2.EXECUTION_STATE_CANCELLED,
 )
 
-# A copy of a request comes at most so much later, which is sooner than request ids are forgotten.
+# The longest delay of a duplicate request. Request ids are kept for longer.
 LATE_WITHIN_MS = 30_000
 
 
 @dataclass(frozen=True, slots=True)
 class ConfirmedRequest:
-    """A request that was confirmed, and what it was answered with that a copy must be answered with too."""
+    """A confirmed request, with the part of its response that a duplicate must also get."""
 
     method: str
     request: Any
-    # By the cluster's clock, and by the client's.
+    # The time of the confirmation, by the replicated clock and by the client's clock.
     asked_ms: int
     asked_s: float
-    # The job that it is about, if it is about one.
+    # The job that the request concerns, if any.
     record: JobRecord | None
-    # The execution or backfill that it started.
+    # The id of the execution or backfill that the request started.
     started: int = 0
 
     @property
     def is_predictable(self) -> bool:
-        """Whether a copy is told the same, or as much as can be told."""
+        """Whether the response to a duplicate is predictable, which it is not once the job may have been deleted."""
         return self.method == "delete" or self.record is None or not self.record.is_delete_asked
 
 
 class LifecycleCalls:
-    """The part of SimClient that this file is about."""
+    """The base mixin of SimClient, with the lifecycle calls and the bookkeeping that all calls share."""
 
     number: int
     _rng: random.Random
@@ -64,19 +67,19 @@ class LifecycleCalls:
     _requests: int
     # How often the last call was tried.
     _tries: int
-    # What a copy of may still be on its way, newest last.
+    # Recently confirmed requests of which a duplicate may still be sent, newest last.
     _recent_requests: list[ConfirmedRequest]
 
     async def _call(self, method: str, request: Message) -> Any:
         raise NotImplementedError
 
     def _record_confirmation(self, index: int, what: str) -> None:
-        """A change was confirmed at that index."""
+        """Records that a change was confirmed at this log index."""
         self._ledger.count(what)
         self._ledger.response_index = max(self._ledger.response_index, index)
 
     def _with_request_id(self, request: Any) -> Any:
-        """The request, most often with an id, so that copies of it may come late."""
+        """Returns the request, in most cases with a new request id, so that it can be duplicated later."""
         if self._rng.random() < 0.7:
             self._requests += 1
             request.request_id = f"{self.number}-o{self._requests}"
@@ -85,7 +88,7 @@ class LifecycleCalls:
     def _remember_for_duplicate(
         self, method: str, request: Any, record: JobRecord | None = None, started: int = 0
     ) -> None:
-        """It was confirmed."""
+        """Remembers a confirmed request for `_send_late_copy`, if it has a request id."""
         if request.request_id:
             self._recent_requests.append(
                 ConfirmedRequest(method, request, self._cluster_ms(), self._loop.time(), record, started)
@@ -93,7 +96,7 @@ class LifecycleCalls:
             del self._recent_requests[:-20]
 
     async def _send_late_copy(self) -> None:
-        """Of something that was carried out, whatever has happened since: it changes nothing, which History sees."""
+        """Sends a duplicate of a confirmed request. It must change nothing, which History checks."""
         candidates = [one for one in self._recent_requests if self._age_ms(one) < LATE_WITHIN_MS and one.is_predictable]
         if not candidates:
             return
@@ -103,28 +106,28 @@ class LifecycleCalls:
         except RaftschedError as error:
             self._check_refused_copy(one, error)
             return
-        self._ledger.count("late copies" if one.record is not None else "late copies beside jobs")
+        self._ledger.count("late copies" if one.record is not None else "late copies of other changes")
         started = {"trigger": "execution_id", "backfill": "backfill"}.get(one.method)
         returned = getattr(response, started) if started is not None else 0
         if one.started != (returned.id if one.method == "backfill" else returned):
-            raise Violation(f"a late copy of {one.method} {one.started} was answered with {returned}")
+            raise Violation(f"a late copy of {one.method} {one.started} returned {returned}")
 
     def _age_ms(self, one: ConfirmedRequest | JobRecord) -> int:
-        """The cluster's clock stands still while there is no leader, and is set right by the next one."""
+        """Returns the larger age by either clock, because the replicated clock stalls while there is no leader."""
         return max(self._cluster_ms() - one.asked_ms, round((self._loop.time() - one.asked_s) * 1_000))
 
     def _check_refused_copy(self, one: ConfirmedRequest, error: RaftschedError) -> None:
-        """It was carried out and may not be refused, unless what it was about is gone."""
+        """Raises Violation for a refused duplicate, unless its job or execution has been removed."""
         if isinstance(error, JobNotFound | BackfillNotFound) and one.record is not None and one.method != "delete":
             self._check_deleted(one.record)
         elif isinstance(error, ExecutionNotFound) and one.method in ("cancel_execution", "retry_execution"):
             self._check_removed_execution(one.request.id)
         elif self._age_ms(one) < 2 * LATE_WITHIN_MS:
             raise Violation(f"a late copy of {one.method} {one.request.request_id} was refused: {error}") from error
-        # Otherwise the clock has jumped, and the id may be forgotten.
+        # Otherwise the clock has jumped, and the request id may have expired.
 
     def _pick_job(self) -> JobRecord | None:
-        """One of the jobs that were confirmed lately; a recurring one more often than not."""
+        """Returns a random confirmed job, preferring recurring and recent jobs, or None."""
         records = [one for one in self._ledger.jobs.values() if one.job_id and not one.is_delete_asked]
         recurring = [record for record in records if record.is_recurring and record.cancel_asked_ms is None]
         if recurring and self._rng.random() < 0.7:
@@ -132,7 +135,7 @@ class LifecycleCalls:
         return self._rng.choice(records[-40:]) if records else None
 
     def _check_deleted(self, record: JobRecord) -> None:
-        """It was not found."""
+        """Raises Violation unless a delete or retention explains why the job was not found."""
         if not record.is_delete_asked and record.job_id not in self._ledger.archive.jobs:
             raise Violation(f"job {record.job_id} was confirmed and is not there")
 
@@ -170,7 +173,7 @@ class LifecycleCalls:
             self._remember_for_duplicate("resume", request, record)
 
     async def _trigger(self) -> None:
-        """A run now; some of them with a payload of their own, some asked for twice."""
+        """Triggers a job. Some triggers override the payload, and some are sent twice."""
         record = self._pick_job()
         if record is None:
             return
@@ -187,7 +190,7 @@ class LifecycleCalls:
         except (JobStateForbids, OverlapRefused):
             self._ledger.count("triggers refused")
             if self._tries == 1:
-                # Otherwise an earlier try may be on its way.
+                # After a retry, an earlier try could still be in flight.
                 del record.triggers[request_id]
             return
         except JobNotFound:
@@ -208,7 +211,7 @@ class LifecycleCalls:
                 raise Violation(f"trigger {request_id} repeated: {again.execution_id}, not {response.execution_id}")
 
     async def _retry_execution(self) -> None:
-        """Asks for an execution that has failed lately, so that its backoff may not be over yet."""
+        """Retries an execution that failed recently, and so may still be in its backoff."""
         if not (failed := self._ledger.failures[-3:]):
             return
         execution, _ = self._rng.choice(failed)
@@ -226,7 +229,7 @@ class LifecycleCalls:
         self._remember_for_duplicate("retry_execution", request)
 
     async def _cancel_execution(self) -> None:
-        """One that has begun lately, so that some of them are under way."""
+        """Cancels an execution that started recently, and so may still be running."""
         begun = self._ledger.begun[-12:]
         if not begun:
             return
@@ -249,7 +252,7 @@ class LifecycleCalls:
         self._ledger.cancels_confirmed[execution] = state == execution_pb2.EXECUTION_STATE_CANCELLED
 
     def _check_removed_execution(self, execution: int) -> None:
-        """It was not found."""
+        """Raises Violation unless a delete or retention explains why the execution was not found."""
         is_removed = execution in self._ledger.archive.executions
         if not is_removed and not any(record.is_delete_asked for record in self._ledger.jobs.values()):
             raise Violation(f"execution {execution} was leased and is not there")

@@ -1,4 +1,4 @@
-"""An admin who gives running workers tokens that keep them to a namespace."""
+"""A simulated admin who gives running workers access tokens that restrict them to one namespace."""
 
 import random
 from collections.abc import Sequence
@@ -17,18 +17,21 @@ from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline
 
 _ASK_AGAIN_US = 2 * SECOND_US
-# A token waits a while for so many ready executions, which then have to move.
+# A grant waits a while for this many ready executions, which must then move to per-namespace lanes.
 _BACKLOG = 3
 
 
 def slow_moves() -> AbstractContextManager[object]:
-    """A backlog moves to its new lanes one execution at a time, so that other commands come between the steps."""
+    """Moves a backlog to per-namespace lanes one execution at a time, so that other commands interleave."""
     move_some = namespace_lanes.move_some
     return mock.patch.object(namespace_lanes, "move_some", lambda context, limit: move_some(context, min(limit, 1)))
 
 
 class NamespaceAdmin:
-    """Every namespace keeps a worker with all handlers. A token, WORKER@NAMESPACE, is also its worker's name."""
+    """Grants the tokens, so that every namespace keeps a worker with all handlers.
+
+    A token has the form WORKER@NAMESPACE, and also serves as the worker's name.
+    """
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
         self._nodes = nodes
@@ -36,7 +39,10 @@ class NamespaceAdmin:
         self._rng = rng
 
     def start(self, workers: Sequence[SimWorker], within_s: float) -> None:
-        """Needs two workers. The first stays free in half of the seeds, and wherever workers differ in handlers."""
+        """Schedules the grants, which needs two workers.
+
+        The first worker stays unrestricted in half of the seeds, and whenever workers have different handlers.
+        """
         binds_all = not isinstance(workers[0], ServiceWorker) and self._rng.random() < 0.5
         for at, worker in enumerate(workers):
             if at or binds_all:
@@ -53,7 +59,7 @@ class NamespaceAdmin:
             self._timeline.after(SECOND_US // 5, partial(self._await_backlog, worker, token, until_us))
 
     def _ask(self, worker: SimWorker, token: str) -> None:
-        """Asks until the grant is confirmed, which needs a leader and level 3."""
+        """Requests the grant until it is confirmed, which needs a leader and level 3."""
         if worker.token:
             return
         self._timeline.after(_ASK_AGAIN_US, partial(self._ask, worker, token))

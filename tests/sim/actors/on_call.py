@@ -1,4 +1,4 @@
-"""An operator who pauses the queue now and then and asks why, and the checks of the backlog and of explanations."""
+"""A simulated operator who pauses and resumes the queue, and checks of the backlog figures and of `why`."""
 
 import random
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ _REASON_OF_JOB = {
 
 
 class OnCall:
-    """Pauses while `is_open`, and resumes whenever a node shows a pause. Raises Violation."""
+    """Occasionally pauses the queue while `is_open` is true, and resumes it whenever a node shows the pause."""
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
         self.is_open = True
@@ -62,7 +62,7 @@ class OnCall:
         node.serve(method, request, self._timeline.now_s + 3, on_response)
 
     def check(self, machine: Machine) -> None:
-        """Compares one node's backlog and explanations with its rows."""
+        """Compares one node's backlog figures and explanations with its rows. Raises Violation."""
         view, now_ms = machine.view(), machine.now_ms
         overdue = sum(
             len(due.keys_of_row(row)) for row in view.cursor(view.tables.due) if keys.due_ms_of(row[0]) <= now_ms
@@ -84,10 +84,10 @@ class OnCall:
         found = explain_job(context, job)
         past = explain_period(context, job, minute_period(context, context.now_ms - self._rng.randrange(120_000)))
         expected = _REASON_OF_JOB.get(job.state)
-        # A replaced or pruned job is explained by its end, unless its drain waits for it.
+        # A replaced or pruned job is explained as cancelled, unless its retirement is waiting for it.
         if expected not in map(reason_of, found) and retirement(context.view, job_id):
             expected = expected and "CANCELLED"
-        # A blocked job waits for nothing if a root has no run at the time of its newest instance.
+        # A blocked job is not waiting if a root has no run for the tick of the job's newest instance.
         if job.state == job_pb2.JOB_STATE_BLOCKED and any("no run at that time" in one.summary for one in found):
             expected = "UPSTREAM_FAILED"
         if not found or not past or (expected and expected not in map(reason_of, found)):
@@ -96,4 +96,4 @@ class OnCall:
             if reason_of(one) in ("LIMIT_FULL", "CONCURRENCY_KEY_TAKEN"):
                 states = {get_execution(context.view, holder).row.status for holder in one.blocking_execution_ids}
                 if not states or states - {ExecutionState.LEASED, ExecutionState.RUNNING}:
-                    raise Violation(f"an explanation names the wrong holders: {one}")
+                    raise Violation(f"an explanation names the wrong blocking executions: {one}")

@@ -1,4 +1,4 @@
-"""Linearizable reads on every node, whatever its role and troubles, and a look at whether it calls itself ready."""
+"""Makes linearizable reads on every node, in any role and under any fault, and checks each node's readiness."""
 
 import random
 from collections import deque
@@ -8,10 +8,10 @@ from tests.sim.checks.witness import Witness
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# A ready node has applied all that was confirmed so long ago, unless its process was stopped since. The bound leaves
-# room for a deposed leader's last seconds, a slow link, and the node's own read.
+# A ready node has applied everything that was confirmed this long ago, unless its process was paused since. The bound
+# allows for a deposed leader's last seconds, a slow link, and the node's own read.
 READY_WITHIN_US = 15 * SECOND_US
-# A node knows by then that a flush hangs.
+# A node must notice a hanging flush within this time.
 HANG_NOTICED_US = 6 * SECOND_US
 
 
@@ -22,7 +22,7 @@ class Readers:
         self._nodes, self._timeline, self._witness, self._rng = nodes, timeline, witness, rng
         self.is_open = True
         self.completed = 0
-        # Times and the index that was confirmed by then, the oldest first.
+        # Pairs of a time and the index that was confirmed by then, oldest first.
         self._confirmed: deque[tuple[int, int]] = deque([(0, 0)])
 
     def start(self, pause_s: tuple[float, float]) -> None:

@@ -1,4 +1,4 @@
-"""Simulated workers that differ in their handlers, and that poison jobs kill."""
+"""Simulated workers that have different sets of handlers, and that crash when they run a poison job."""
 
 from raftsched.model import levels
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
@@ -8,15 +8,18 @@ from tests.sim.actors.worker import SimWorker
 from tests.sim.actors.worker_state import LeasedExecution, Result, Stream
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
-# The first executions of failing handlers kill each worker that runs them.
+# The first two executions of failing handlers are poison: they kill every worker that runs them.
 POISONED = 2
-# Workers' numbers on the network begin here.
+# The network address of the first worker.
 FIRST_WORKER = 101
 
 
 class ServiceWorker(SimWorker):
-    """Every start is another release. Of three workers one has all handlers, one names the few that it has, and one
-    names none, as workers of 0.1.0."""
+    """A worker that draws its handlers again at every start, as if a new version were deployed.
+
+    Of every three workers, the first has all handlers. The second has half of them and declares which. The third has
+    half of them and declares none, like a worker of 0.1.0.
+    """
 
     def start(self) -> None:
         handlers = sorted(set(HANDLERS))
@@ -31,7 +34,7 @@ class ServiceWorker(SimWorker):
         super()._send(stream, message)
 
     def _begin(self, leased: LeasedExecution) -> None:
-        # Level 1 makes no promise for a worker of 0.1.0 that lacks a handler, so there it has all.
+        # Level 1 promises nothing for a 0.1.0 worker that lacks a handler, so at level 1 that worker runs all handlers.
         if leased.handler not in self._handlers and (self._names_them or self._has_level_2()):
             self._refuse(leased)
             return

@@ -1,4 +1,7 @@
-"""Schedules that simulated clients ask for, and when they are due: found the slow way, not as the cluster finds it."""
+"""The schedules that simulated clients request.
+
+Their ticks are computed by brute force, independently of the product's cron code.
+"""
 
 import random
 from collections.abc import Iterable
@@ -11,7 +14,7 @@ from raftsched.v1 import job_pb2
 from tests.sim.checks.calendars import DAY_MS, NAMES, Content, Contents
 
 SECOND_MS = 1_000
-# A tick has not moved farther: what calendars hold is near.
+# No calendar moves a tick by more days than this, because calendars contain only dates near the present.
 MOST_DAYS = 12
 MINUTE_MS = 60_000
 _ALL = frozenset(range(60))
@@ -19,13 +22,16 @@ _ALL = frozenset(range(60))
 
 @dataclass(frozen=True, slots=True)
 class Fields:
-    """When an expression matches, by the wall clock. `is_fixed`: it means times of day, not time that goes by."""
+    """The wall-clock times that a cron expression matches.
+
+    `is_fixed` means that it names times of day, so the DST gap and fold policies apply.
+    """
 
     seconds: frozenset[int] = frozenset((0,))
     minutes: frozenset[int] = _ALL
     hours: frozenset[int] = _ALL
     is_fixed: bool = False
-    # Of the month; None: all.
+    # The day of the month, or None for every day.
     day: int | None = None
 
     def match(self, wall: datetime) -> bool:
@@ -43,19 +49,19 @@ _USUAL = {
     "30 2 * * *": Fields(minutes=frozenset((30,)), hours=frozenset((2,)), is_fixed=True),
 }
 EXPRESSIONS = dict(_USUAL)
-# A five-field exclusion takes all of a minute.
+# A five-field exclusion covers the whole minute.
 EXCLUSIONS = {
     "1-59/3 * * * *": Fields(seconds=_ALL, minutes=frozenset(range(1, 60, 3))),
     "20 * * * * *": Fields(seconds=frozenset((20,))),
     "59 * * * *": Fields(seconds=_ALL, minutes=frozenset((59,))),
 }
-# One hour of one day of each month: few enough to be moved to other days.
+# These match one hour of one day per month, which is rare enough for a calendar to move the ticks to another day.
 EXPRESSIONS |= {
     f"* {hour} {day} * *": Fields(hours=frozenset((hour,)), day=day) for hour in range(24) for day in range(1, 32)
 }
 INTERVALS_MS = (5_000, 7_000, 15_000, 40_000)
 ZONES = ("", "Europe/Berlin", "America/New_York")
-# Shortly before clocks are set back in Berlin, and forward in New York.
+# Instants shortly before DST ends in Berlin, and before it starts in New York.
 CHANGES_MS = tuple(
     int(at.timestamp() * 1000)
     for at in (datetime(2027, 10, 31, 0, 59, 20, tzinfo=UTC), datetime(2027, 3, 14, 6, 59, 20, tzinfo=UTC))
@@ -64,7 +70,7 @@ CHANGES_MS = tuple(
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """An interval, or cron. `end_ms` is of both, 0: none; to an interval's `start_ms` all its ticks are anchored."""
+    """An interval or cron schedule. An `end_ms` of 0 means no end. An interval's ticks are anchored at `start_ms`."""
 
     every_ms: int = 0
     start_ms: int = 0
@@ -74,12 +80,12 @@ class Spec:
     time_zone: str = ""
     gap: int = job_pb2.GAP_POLICY_SHIFT
     fold: int = job_pb2.FOLD_POLICY_FIRST
-    # Names of calendars, and whether what is within moves to the next open day, or else is left out.
+    # Pairs of a calendar's name and its rule: True moves covered ticks to the next open day, and False excludes them.
     calendars: tuple[tuple[str, bool], ...] = ()
 
     @classmethod
     def drawn(cls, rng: random.Random, now_ms: int) -> "Spec":
-        """Any one."""
+        """Returns a random schedule."""
         now_ms = now_ms // SECOND_MS * SECOND_MS
         end_ms = now_ms + rng.randint(40, 90) * SECOND_MS if rng.random() < 0.15 else 0
         if rng.random() < 0.5:
@@ -91,7 +97,7 @@ class Spec:
             return cls._drawn_moving(rng, now_ms)
         return cls(
             start_ms=now_ms + rng.randint(1, 30) * SECOND_MS if rng.random() < 0.2 else 0,
-            # Without any tick it would be refused.
+            # The end is extended, because a schedule without any tick would be refused.
             end_ms=end_ms + 2 * MINUTE_MS if end_ms else 0,
             expressions=("*/20 * * * * *",) if end_ms else tuple(rng.sample(tuple(_USUAL), rng.choice((1, 1, 2)))),
             exclude=(rng.choice(tuple(EXCLUSIONS)),) if rng.random() < 0.4 else (),
@@ -102,13 +108,13 @@ class Spec:
         )
 
     def drawn_with_same_next_tick(self, rng: random.Random, now_ms: int) -> "Spec":
-        """Another interval, whose next tick is that of this one."""
+        """Returns a random interval schedule whose first tick is this schedule's next tick."""
         following = self.ticks(now_ms + 1, max(now_ms, self.start_ms) + self.every_ms + 1) or [now_ms + 1]
         return Spec(every_ms=rng.choice(INTERVALS_MS), start_ms=following[0])
 
     @classmethod
     def _drawn_moving(cls, rng: random.Random, now_ms: int) -> "Spec":
-        """Of one day, most often yesterday, whose ticks may move to today."""
+        """Returns a cron schedule for one recent day, usually yesterday, whose ticks a calendar may move to today."""
         near = datetime.fromtimestamp(now_ms // SECOND_MS + 60, UTC)
         day = (near - timedelta(days=rng.choice((0, 1, 1, 2)))).day
         names = rng.sample(NAMES, rng.choice((1, 1, 2)))
@@ -123,14 +129,14 @@ class Spec:
         return [name for name, _ in self.calendars]
 
     def has_times_of(self, other: "Spec") -> bool:
-        """Of an interval's anchors any one is as good."""
+        """Whether both schedules have the same ticks. Intervals may be anchored at different ticks."""
         if not self.every_ms:
             return self == other
         same = replace(other, start_ms=self.start_ms)
         return self == same and (self.start_ms - other.start_ms) % self.every_ms == 0
 
     def put_into(self, job: job_pb2.Job) -> str:
-        """Gives the message this schedule; the name of the field."""
+        """Copies this schedule into `job`, and returns the name of the field that it set."""
         message = job.interval if self.every_ms else job.cron
         if self.start_ms:
             message.start.FromMilliseconds(self.start_ms)
@@ -151,14 +157,17 @@ class Spec:
     def ticks(
         self, first_ms: int, end_ms: int, contents: Contents | None = None, *, both_ways: bool = False
     ) -> list[int]:
-        """From `first_ms` on and before `end_ms`. `both_ways`: also those before an interval's first one. `contents`:
-        of its calendars."""
+        """Returns the ticks in [first_ms, end_ms).
+
+        `contents` gives the content of the schedule's calendars. With `both_ways`, an interval also extends backwards
+        from its start.
+        """
         end_ms = min(end_ms, self.end_ms or end_ms)
         if self.every_ms:
             begin_ms = self.start_ms + -(-(first_ms - self.start_ms) // self.every_ms) * self.every_ms
             return list(range(begin_ms if both_ways else max(begin_ms, self.start_ms), end_ms, self.every_ms))
         begin_ms = -(-max(first_ms, self.start_ms) // SECOND_MS) * SECOND_MS
-        # No expression has other seconds.
+        # All simulated expressions match only multiples of ten seconds.
         begin_ms = -(-begin_ms // (10 * SECOND_MS)) * 10 * SECOND_MS
         return [at_ms for at_ms in range(begin_ms, end_ms, 10 * SECOND_MS) if self._has(at_ms, contents or {})]
 
@@ -169,7 +178,7 @@ class Spec:
             return True
         if not moving or not self._is_open(at_ms, contents):
             return False
-        # Of the days before, those that are not open: their zone is UTC, whose days are equally long.
+        # A tick may have moved here from a preceding closed day. These schedules use UTC, so all days are equally long.
         for days in range(1, MOST_DAYS + 1):
             from_ms = at_ms - days * DAY_MS
             if from_ms < self.start_ms or self._is_open(from_ms, contents):
@@ -186,13 +195,13 @@ class Spec:
         return any(calendar.has(at_ms, wall) for calendar in calendars)
 
     def _is_open(self, at_ms: int, contents: Contents) -> bool:
-        """No exclusion and no calendar has it, whether or not it is a tick."""
+        """Whether no exclusion and no calendar covers the instant, which need not be a tick."""
         wall = self._wall(at_ms)
         is_excluded = any(EXCLUSIONS[text].match(wall) for text in self.exclude)
         return not is_excluded and not self._is_within(at_ms, (contents[name] for name in self.calendar_names))
 
     def _falls_on(self, at_ms: int, leaving_out: list[Content]) -> bool:
-        """Whether it is a tick as long as nothing moves."""
+        """Whether the instant is a tick before any calendar moves ticks."""
         wall = self._wall(at_ms)
         if any(EXCLUSIONS[text].match(wall) for text in self.exclude) or self._is_within(at_ms, leaving_out):
             return False
@@ -208,7 +217,7 @@ class Spec:
                 return True
         if self.gap == job_pb2.GAP_POLICY_SKIP:
             return False
-        # The first instant after a gap stands for all that fell into it.
+        # All matches inside a DST gap collapse into the first instant after the gap.
         before = (wall.astimezone(UTC) - timedelta(seconds=10)).astimezone(wall.tzinfo)
         skipped = before.replace(tzinfo=None) + timedelta(seconds=10)
         until = wall.replace(tzinfo=None)
@@ -220,7 +229,7 @@ class Spec:
 
 
 def decoded(schedule: bytes, due_ms: int) -> Spec:
-    """What a command says."""
+    """Converts the serialized schedule of a command to a Spec."""
     message = command_pb2.Schedule.FromString(schedule)
     if message.every_ms:
         return Spec(every_ms=message.every_ms, start_ms=due_ms, end_ms=message.end_ms)

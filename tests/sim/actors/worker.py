@@ -1,7 +1,7 @@
-"""Simulated workers: one session over streams to all nodes, as worker.proto asks, and every way to be bad at it.
+"""Simulated workers that follow worker.proto, with one session over streams to all nodes, and that can misbehave.
 
-A worker may crash, stall, report twice, report late, and claim what it never held. What it may not do is what no
-cluster can defend against: start a handler after it must know that its session may have ended.
+A worker may crash, stall, report twice, report late, and acknowledge executions that it never leased. It never starts a
+handler after its session may have expired, because no cluster can defend against that.
 """
 
 import random
@@ -20,22 +20,25 @@ from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US, Timeline, Violation
 
 QUEUE = "default"
-# Handlers under way at once, and executions held beyond those.
+# The number of concurrent handlers, and of further executions that the worker prefetches.
 CONCURRENCY = 6
 PREFETCH = 4
-# Results of so long go into one message.
+# Results are batched into one message for this long.
 GATHER_US = 3 * MILLISECOND_US
 RECONNECT_US = (100 * MILLISECOND_US, SECOND_US)
-# Without an answer in this time a message is sent again, another way.
+# A message that is not confirmed within this time is resent on another stream.
 CONFIRM_US = 8 * SECOND_US
 HELLO_US = 8 * SECOND_US
 RELEASE_DROPPED_US = 3 * SECOND_US
-# Handlers stop so much before the session may end.
+# Handlers stop at most this long before the session may expire.
 MARGIN_US = SECOND_US
 
 
 class SimWorker:
-    """`wall_offset_ms` is how wrong its clock is: the times it reports are only reported."""
+    """A worker process. `wall_offset_ms` is the error of its clock, which affects only the times that it reports.
+
+    `life` increases at every start and crash, so that callbacks of an earlier process can be dropped.
+    """
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class SimWorker:
         self.number = number
         self.wall_offset_ms = 0
         self.misbehaves = self.is_up = self.is_stalled = False
-        # See namespace_admin.py.
+        # The access token, if any. See namespace_admin.py.
         self.token = ""
         self.life = 0
         self._nodes = nodes
@@ -81,7 +84,7 @@ class SimWorker:
         self._waiting: list[LeasedExecution] = []
         self._running: list[LeasedExecution] = []
         self._unsent: list[Result] = []
-        # Sequence of ours -> results, and the stream they went out on.
+        # The results that await confirmation, by the stream and the sequence number of their message.
         self._unconfirmed: dict[tuple[Stream, int], list[Result]] = {}
         self._claims: dict[tuple[Stream, int], list[tuple[int, int]]] = {}
         self._heartbeats: dict[int, int] = {}
@@ -95,7 +98,7 @@ class SimWorker:
     def _wall_ms(self) -> int:
         return self._timeline.true_ms + self.wall_offset_ms
 
-    # --- lives ------------------------------------------------------------------------------------------------------
+    # --- process lifecycle ------------------------------------------------------------------------------------------
 
     def start(self) -> None:
         self.life += 1
@@ -129,12 +132,12 @@ class SimWorker:
             call()
 
     def _guard(self) -> Callable[[Callable[[], None]], None]:
-        """What calls in this life only; when it stalls, after that."""
+        """Returns a wrapper that drops a callback if the worker has crashed since, and defers it during a stall."""
         life = self.life
         return lambda call: self._run_or_defer(call) if self.life == life else None
 
     def _soon(self, delay_us: int, call: Callable[[], None]) -> None:
-        """Calls later in this life; when it stalls, after that."""
+        """Schedules a callback. A crash drops it, and a stall defers it."""
         guard = self._guard()
         self._timeline.after(delay_us, lambda: guard(call))
 
@@ -242,7 +245,7 @@ class SimWorker:
         self._flush_soon()
 
     def _session_over(self) -> None:
-        """Everything held is lost; begins anew."""
+        """Drops all leases of the lost session, and reconnects to open a new session."""
         self._timeline.note("session lost", self.number, self.session)
         for stream in list(self._streams.values()):
             stream.connection.shut(self.number)
@@ -259,7 +262,7 @@ class SimWorker:
         return self._timeline.now_us < self._renewed_us + self._ttl_us - min(self._ttl_us // 10, MARGIN_US)
 
     def _beat(self, session: int) -> None:
-        """A heartbeat with all that is held, and the next one later."""
+        """Sends a heartbeat that lists all leased tokens, and schedules the next heartbeat."""
         if self.session != session:
             return
         if not self._may_run:
@@ -279,13 +282,13 @@ class SimWorker:
         return sorted({item.token for item in leased})
 
     def _stop_all(self) -> None:
-        """Handlers end; what is not listed from now on goes to others."""
+        """Stops all handlers. Later heartbeats omit their tokens, so the cluster leases the executions to others."""
         self._waiting.clear()
         for leased in list(self._running):
             self._end_run(leased, succeeded=False)
 
     def _grant(self, stream: Stream) -> None:
-        """Lets the node send so much more that this stream's share is full."""
+        """Tops up the stream's credit to an equal part of the worker's capacity."""
         share = max(1, (CONCURRENCY + PREFETCH) // len(self._nodes))
         if stream.load < share:
             stream.credit += share - stream.load
@@ -303,7 +306,7 @@ class SimWorker:
         self._run_more()
 
     def _return_credit(self, stream: Stream, count: int) -> None:
-        """Room on a stream again, once there is room for handlers."""
+        """Returns `count` credits to the stream, as soon as the worker has capacity for more executions."""
         if self._streams.get(stream.node.number) is not stream:
             return
         if len(self._waiting) + len(self._running) > CONCURRENCY + PREFETCH:
@@ -322,7 +325,7 @@ class SimWorker:
         )
         for leased in waiting:
             self._waiting.remove(leased)
-            # Should nobody cancel it after all, it must not stay with a worker that will not run it.
+            # The cancel may never be committed, so the worker releases the execution that it will not run.
             self._soon(RELEASE_DROPPED_US if cancel.question else 0, partial(self._release, leased))
         if not running and not over:
             self._refused.add(place)
@@ -333,7 +336,7 @@ class SimWorker:
             for leased in running:
                 self._end_run(leased, succeeded=False)
                 if cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
-                    # It still holds the execution: how it ends is reported.
+                    # The worker still has the lease, so it reports the outcome.
                     self._report_soon(Result(leased, False, self._wall_ms, self._cluster_ms()))
 
     def _release(self, leased: LeasedExecution) -> None:
@@ -385,7 +388,7 @@ class SimWorker:
         self._send(stream, worker_pb2.WorkerMessage(started=started))
 
     def _finish(self, leased: LeasedExecution) -> None:
-        """The handler returns or raises."""
+        """Ends the handler with a result or an error."""
         if leased.is_over:
             return
         if not self._may_run:
@@ -423,7 +426,7 @@ class SimWorker:
         self._is_flush_due = False
         stream = self._route(avoid)
         if stream is None or not self._unsent:
-            # The next stream that is ready flushes.
+            # The results are flushed when the next stream becomes ready.
             return
         results, self._unsent = self._unsent, []
         for succeeded in (True, False):
@@ -456,7 +459,7 @@ class SimWorker:
             self._flush(avoid)
 
     def _forge_acks(self, stream: Stream) -> None:
-        """Claims success under tokens that were never granted for these executions."""
+        """Acknowledges executions under tokens that were never granted for them. The cluster must reject these."""
         if not self._past:
             return
         token, execution = self._rng.choice(self._past[-40:])

@@ -1,4 +1,4 @@
-"""What a simulated worker holds: executions, their results, and the streams they came on."""
+"""The state of a simulated worker: leased executions, their results, and its streams to the nodes."""
 
 from dataclasses import dataclass, field
 
@@ -10,7 +10,7 @@ from tests.sim.world.node import SimNode
 
 @dataclass(slots=True, eq=False)
 class LeasedExecution:
-    """An execution that a worker holds under a token."""
+    """An execution that a worker has leased under a fencing token."""
 
     token: int
     execution: int
@@ -24,18 +24,18 @@ class LeasedExecution:
     worker_started_ms: int = 0
     has_begun: bool = False
     is_over: bool = False
-    # Executions that ran before it, if it depends on some.
+    # The ids of its upstream executions.
     upstreams: list[int] = field(default_factory=list)
-    # Of one that was to do something once: whether that is done.
+    # For the "once" handler: whether the dedup key is completed.
     is_done: bool = False
 
     @property
     def key(self) -> str:
-        """The job's, with which every payload begins."""
+        """The job's key in the ledger. Every payload starts with it."""
         return self.payload.partition("/")[0]
 
     def run(self, process: int, ended_ms: int | None, *, succeeded: bool, snoozed: bool = False) -> Run:
-        """The run as its process writes it down."""
+        """Returns the record of this attempt for the final checker."""
         return Run(
             key=self.key,
             started_ms=self.started_ms,
@@ -52,38 +52,39 @@ class LeasedExecution:
 
 @dataclass(slots=True)
 class Result:
-    """What became of an execution, until the cluster has confirmed it."""
+    """The outcome of an attempt. The worker keeps it until the cluster confirms it."""
 
     leased: LeasedExecution
     succeeded: bool
     ended_ms: int
-    # When it ended by the replicated clock.
+    # The end time by the replicated clock.
     cluster_ms: int
     permanent: bool = False
-    # Of a failure: to be tried again after so long; or no failure at all, it just wants to.
+    # The delay that a failure or a snooze requests before the next attempt.
     retry_after_ms: int = 0
     snoozes: bool = False
     error_class: str = ""
     returned: str = ""
-    # Sent beside the same result, and never again.
+    # A deliberate duplicate of another result. Duplicates are never resent.
     is_copy: bool = False
 
 
 @dataclass(slots=True, eq=False)
 class Stream:
-    """To one node."""
+    """A worker's stream to one node."""
 
     node: SimNode
     connection: Connection
     is_ready: bool = False
     credit: int = 0
-    # Of the credit, what may come yet or has come and waits for its turn.
+    # The credit that this stream has outstanding, including received executions that the worker has no capacity for
+    # yet.
     load: int = 0
     sequence: int = 0
 
 
 def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessage:
-    """Tells of results that are all successes, or all not."""
+    """Builds an Ack for a batch of successes, or a Fail for a batch of failures and snoozes."""
     message = worker_pb2.WorkerMessage()
     if batch[0].succeeded:
         message.ack.sequence = sequence
@@ -104,7 +105,7 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 execution_id=result.leased.execution,
                 started_ms=max(0, result.leased.worker_started_ms),
                 ended_ms=max(0, result.ended_ms),
-                error="as told",
+                error="failure",
                 permanent=result.permanent,
                 retry_after_ms=result.retry_after_ms,
                 snooze=result.snoozes,
@@ -118,7 +119,7 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
 
 
 def executions_of(batch: worker_pb2.LeaseBatch) -> list[LeasedExecution]:
-    """The executions of a batch."""
+    """Unpacks a lease batch into its executions."""
     upstreams = {one.execution_id: [up.execution_id for up in one.executions] for one in batch.upstreams}
     found = []
     for at, execution in enumerate(batch.execution_ids):

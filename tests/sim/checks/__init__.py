@@ -1,1 +1,1 @@
-"""The judges of a simulation: some watch each entry, and the others settle the accounts at the end."""
+"""The checks of a simulation. Some watch every log entry, and the others account for all jobs at the end."""

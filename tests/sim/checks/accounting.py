@@ -1,5 +1,7 @@
-"""What a job's occurrences are, and which of them must have run: the client's record and the state, as the checker
-wants them."""
+"""Works out which occurrences of a job must have run, and which may have run.
+
+It combines the client's record with the cluster's final state, and produces the input of `tests/checker.py`.
+"""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -16,7 +18,7 @@ from tests.sim.checks.history import Era, History
 from tests.sim.checks.ledger import JobRecord
 from tests.sim.world.timeline import Violation
 
-# Nodes' clocks differ by a little from the replicated one.
+# The allowance for the difference between a node's clock and the replicated clock.
 CLOCKS_DIFFER_MS = 5_000
 REASONS = {
     execution_pb2.SKIP_REASON_OVERLAP: "OVERLAP",
@@ -28,45 +30,47 @@ REASONS = {
     execution_pb2.SKIP_REASON_UPDATED: "UPDATED",
 }
 OVER = {ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED}
-# Of what has an execution for a tick of the schedule.
+# The causes of executions that belong to a tick of the schedule.
 _OF_TICKS = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_BACKFILL)
 _SKIPPING = (job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_QUEUE)
-# Not a reason of the cluster's: a paused job's occurrence that is still in its overlap queue.
+# A pseudo skip reason for an occurrence that still waits in the overlap queue of a paused job.
 QUEUED = "QUEUED"
 
 
 @dataclass(slots=True)
 class Account:
-    """All that is known of one job, from `until_ms` on of nothing that need be done."""
+    """Everything that is known about one job. Occurrences at or after `until_ms` need not have run."""
 
     record: JobRecord
-    # None: it was never confirmed, and is not there.
+    # None if the job's creation was never confirmed and the job does not exist.
     row: rows.JobRow | None
-    # By number.
+    # The job's executions by id.
     executions: dict[int, rows.ExecutionRow]
     skips: list[tuple[int, rows.SkippedRow]]
-    # Scheduled times of what waits in the overlap queue.
+    # The scheduled times of the occurrences in the overlap queue.
     waiting: list[int]
     until_ms: int
     now_ms: int
     cancels_asked: set[int]
     archive: Archive
     history: History
-    # Of its later schedules.
+    # The schedules that updates gave the job.
     eras: list[Era]
-    # How long before its scheduled times it may run, and how long after them it may be due; negative: before them.
+    # How long before a scheduled time the job may run, and how long after it the job may be due. `late_ms` can be
+    # negative.
     early_ms: int
     late_ms: int
+    # The scheduled times that must have run or been skipped, and those that may have.
     required: list[int] = field(default_factory=list)
     optional: list[int] = field(default_factory=list)
     backfilled: set[int] = field(default_factory=set)
-    # Of both, those that are no ticks.
+    # The required and optional times that are not ticks of the schedule, such as triggers.
     off_schedule: list[int] = field(default_factory=list)
-    # Of the optional ones, those that may have been ticks or not, as its schedule was changed around that time.
+    # The optional times that may or may not have been ticks, because the schedule changed around them.
     unsure: set[int] = field(default_factory=set)
-    # Of its ticks, those that its upstreams have run anew.
+    # The ticks that the job or its upstreams have run a second time.
     rerun: set[int] = field(default_factory=set)
-    # Of its executions, those whose ticks were run anew after they were removed.
+    # The executions whose tick ran again after retention had removed them.
     superseded: set[int] = field(default_factory=set)
 
     def __post_init__(self) -> None:
@@ -80,11 +84,11 @@ class Account:
         self._find_triggered()
 
     def finish(self) -> None:
-        """Once all its times are known. Raises Violation."""
+        """Completes the account once all its times are known. Raises Violation."""
         for status, is_excused in (
-            # What was cancelled may have run, and need not have completed.
+            # A cancelled execution may have started, but need not have completed.
             (ExecutionState.CANCELLED, True),
-            # What was given up after its leases were lost, or its time was over, has no completed run either.
+            # An execution that became a dead letter through lost leases or timeouts has no completed run either.
             (ExecutionState.DEAD_LETTER, self.record.handler in UNSURE or self.lost_any),
         ):
             if is_excused:
@@ -98,7 +102,9 @@ class Account:
 
     @property
     def lost_leases(self) -> int:
-        """A run beyond the first of an attempt has a lost lease before it; what is run anew begins to count anew."""
+        """The number of duplicate runs to allow: one per lost lease, and some for each replay or second run
+        of a tick.
+        """
         replays = sum(1 for one in self.executions.values() if one.replayed_as)
         reruns = replays + len(self.superseded)
         return sum(one.lost_leases for one in self.executions.values()) + 8 * reruns
@@ -109,7 +115,10 @@ class Account:
 
     @property
     def sure_cancelled_ms(self) -> int | None:
-        """From when on nothing of it may begin; not if a worker that has lost its lease may not know that yet."""
+        """The time after which no run of the job may start.
+
+        None if the job was not cancelled, or if a worker may be unaware that it lost a lease.
+        """
         return self.record.cancel_confirmed_ms if self._is_cancelled and not self.lost_any else None
 
     def accepted(self) -> Accepted:
@@ -123,14 +132,17 @@ class Account:
             uncertain_ms=frozenset(self.unsure),
             confirmed=record.confirmed_ms is not None,
             cancel_requested_ms=record.cancel_asked_ms if self._is_cancelled else None,
-            # What runs before its time counts as if it ran at its time.
+            # A run that starts early counts as if it started at its scheduled time.
             cancel_confirmed_ms=None if cancelled_ms is None else cancelled_ms + max(TRIGGERED_AHEAD_MS, self.early_ms),
             expected_skips=frozenset(self._expected_reasons()),
             fails=record.handler in (*FAILING, *UNSURE),
         )
 
     def all_skips(self, ran: set[tuple[str, int]]) -> list[Skip]:
-        """What the cluster recorded, and what it cancelled before it ran. `ran`: (key, scheduled_for_ms) of runs."""
+        """Returns the recorded skips, and the executions that were cancelled before they ran.
+
+        `ran` contains the job key and scheduled time of every run.
+        """
         key = self.record.key
         found = [
             Skip(key, first, row.last_scheduled_for_ms, row.count, REASONS.get(row.reason, str(row.reason)))
@@ -147,7 +159,9 @@ class Account:
         return found
 
     def _was_revived(self, first_ms: int, row: rows.SkippedRow) -> bool:
-        """Whether an upstream succeeded after all, or ran anew, when this record could not be taken back any more."""
+        """Whether an upstream's replay or second run revived this tick after its skip record could no
+        longer be undone.
+        """
         if row.reason != execution_pb2.SKIP_REASON_UPSTREAM:
             return False
         is_removed = any(first_ms == first and row == one for _, first, one in self.archive.skips)
@@ -172,7 +186,7 @@ class Account:
             reasons.add("UPSTREAM")
         queues = any(settings.overlap == job_pb2.OVERLAP_POLICY_QUEUE for settings in record.all_settings)
         if self.eras or (queues and record.later_settings):
-            # Of another schedule, or of a queue that is no more.
+            # An update drops the occurrences of the old schedule, or of an overlap queue that it abolishes.
             reasons.add("UPDATED")
         if self._is_paused:
             reasons.add(QUEUED)
@@ -184,12 +198,12 @@ class Account:
 
     @property
     def _may_cancel(self) -> bool:
-        """Whether single executions of it may be cancelled."""
+        """Whether individual executions of the job may have been cancelled."""
         return self._cancels_by_itself or bool(self.cancels_asked & self.executions.keys())
 
     @property
     def _cancels_by_itself(self) -> bool:
-        """What is replaced, or did not start in time."""
+        """Whether the job's settings cancel executions, through the REPLACE overlap policy or a start deadline."""
         return any(
             settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE or settings.HasField("start_deadline")
             for settings in self.record.all_settings
@@ -223,16 +237,17 @@ class Account:
     # --- times --------------------------------------------------------------------------------------------------------
 
     def _find_ticks(self) -> None:
-        """The times of the schedule at which the job must run, and those at which it may."""
+        """Adds the ticks at which the job must run to `required`, and those at which it may run to `optional`."""
         record, row = self.record, self.row
         if not record.is_recurring:
-            # One that was due when it was asked for is due at the time of the node that took it.
+            # A job that was already due at its creation gets the time of the node that received the request.
             due_ms = row.scheduled_for_ms if row is not None else record.due_ms
             if due_ms < (record.earliest_ms or record.due_ms):
                 raise Violation(f"{record.key} was asked for at {record.due_ms} and is scheduled for {due_ms}")
             self._classify([due_ms], 0)
             return
-        # Ticks that raced with the create are optional: it names the first later than its own time.
+        # Ticks that raced with the create are optional, since the receiving node chooses the first tick by its own
+        # clock.
         sure_from_ms = record.confirmed_ms if record.confirmed_ms is not None else self.now_ms
         if row is not None:
             sure_from_ms = min(sure_from_ms, row.created_ms)
@@ -241,7 +256,7 @@ class Account:
         if not spec.every_ms:
             begin_ms -= begin_ms % MINUTE_MS
         for era in self.eras:
-            # What was due by then it owes to its schedule of then.
+            # Ticks up to the update belong to the schedule before the update.
             self._classify_ticks(spec, begin_ms, era.begin_ms + 1, sure_from_ms + CLOCKS_DIFFER_MS)
             if self.early_ms:
                 self._classify_around_update(spec, era)
@@ -251,14 +266,14 @@ class Account:
         self._find_backfilled([record.spec, *(era.spec for era in self.eras)])
 
     def _find_backfilled(self, specs: list[Spec]) -> None:
-        """Each tick has run once at most, however often it was asked for."""
+        """Adds the backfilled ticks. Raises Violation if a tick ran twice, even under overlapping backfills."""
         for start_ms, end_ms in self.record.backfills:
             for spec in specs:
                 self.backfilled |= self.history.ticks_ever(spec, start_ms, end_ms)
         others = self.backfilled - {*self.required, *self.optional}
         self.optional += sorted(others)
         if self.eras or any(spec.calendars for spec in specs):
-            # They are no ticks of the schedule that it had then, or not with what its calendars held then.
+            # These times may not have been ticks under the schedule or the calendars that were in force then.
             self.off_schedule += others
         by_tick = Counter(
             one.scheduled_for_ms
@@ -276,28 +291,34 @@ class Account:
         self.unsure.update(maybe)
 
     def _classify_around_update(self, spec: Spec, era: Era) -> None:
-        """Of the next ticks it may have run for those of its old schedule, and then not for those of the new one."""
+        """Makes the ticks just after an update optional.
+
+        With negative jitter, the job may already have run for the old schedule's ticks, and then does not run for those
+        of the new schedule.
+        """
         for one in (spec, era.spec):
             sure, maybe = self.history.ticks(one, era.begin_ms + 1, era.begin_ms + self.early_ms + 1)
             self.optional += [*sure, *maybe]
             self.unsure.update(sure, maybe)
 
     def _classify(self, times_ms: list[int], after_ms: int) -> None:
-        """Those later than `after_ms` must have been dealt with, unless their time had not come, or it is paused."""
+        """Classifies times. Those after `after_ms` are required, unless the job stopped or the run ended
+        before them.
+        """
         before_ms = self.until_ms
         if self.row is not None and self._is_paused:
             before_ms = min(before_ms, self.row.scheduled_for_ms)
         if self.record.cancel_asked_ms is not None:
-            # What its jitter still delayed had not come.
+            # An occurrence that jitter still delayed at the cancel was not due yet.
             before_ms = min(before_ms, self.record.cancel_asked_ms - self.late_ms)
         if self.row is not None and (self.row.state == rows.JOB_COMPLETED or self._has_had_its_runs):
-            # After its last one there is nothing to account for, also if it was cancelled later.
+            # Nothing is required after the job's last occurrence, even if the job was cancelled later.
             before_ms = min(before_ms, self.row.scheduled_for_ms + 1)
         for time_ms in times_ms:
             (self.required if after_ms < time_ms < before_ms else self.optional).append(time_ms)
 
     def _find_triggered(self) -> None:
-        """What was asked for beside the schedule: each request has started one execution at most."""
+        """Adds the triggered runs. Raises Violation unless each trigger request started at most one execution."""
         confirmed = [one for one in self.record.triggers.values() if one.is_confirmed]
         unknown = len(self.record.triggers) - len(confirmed)
         known_ms = {one.scheduled_for_ms for one in confirmed}
@@ -324,7 +345,7 @@ class Account:
             if trigger.execution and (found is None or found.scheduled_for_ms != trigger.scheduled_for_ms):
                 raise Violation(f"execution {trigger.execution} of {self.record.key} was triggered and is not there")
         if unknown > 0:
-            # One of these may have been recorded as skipped, or waits.
+            # An unconfirmed trigger may have been recorded as skipped, or may wait in the overlap queue.
             ticks = {*self.required, *self.optional}
             maybe = [first for first, row in self.skips if row.count == 1] + self.waiting
             others = [time_ms for time_ms in maybe if time_ms not in ticks]

@@ -1,4 +1,4 @@
-"""What retention has removed: judged as it goes, and kept here, so that in the end it is accounted for all the same."""
+"""Checks every row that retention removes, and keeps a copy of it for the final accounting."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -17,16 +17,16 @@ _OVER = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CA
 
 @dataclass(slots=True)
 class Archive:
-    """Rows as they were when they were removed. Raises Violation for what had to be kept."""
+    """Removed rows, as they were at their removal. Raises Violation for a row that retention had to keep."""
 
     settings: RetentionSettings = field(default_factory=RetentionSettings)
     jobs: dict[int, rows.JobRow] = field(default_factory=dict)
     payloads: dict[int, str] = field(default_factory=dict)
     executions: dict[int, rows.ExecutionRow] = field(default_factory=dict)
     removed_ms: dict[int, int] = field(default_factory=dict)
-    # (job, first, row).
+    # Each item has the job id, the first skipped time and the row.
     skips: list[tuple[int, int, rows.SkippedRow]] = field(default_factory=list)
-    # By job: the executions that are there, and all there ever were.
+    # By job id: the executions that still exist, and all executions that ever existed.
     _kept: dict[int, set[int]] = field(default_factory=dict)
     _began: dict[int, list[int]] = field(default_factory=dict)
 
@@ -35,7 +35,7 @@ class Archive:
         self._began.setdefault(job, []).append(execution)
 
     def reclaimed(self, context: ApplyContext, table: object, numbers: Sequence[bytes]) -> None:
-        """Retention is about to remove these rows."""
+        """Checks and archives the rows that retention is about to remove."""
         tables, writer = context.tables, context.writer
         if table is tables.executions:
             for number, value in context.executions.get_many(numbers):
@@ -51,12 +51,12 @@ class Archive:
                 self._skipped(context, *keys.unpack_pair(key), rows.SkippedRow.unpack(value))
 
     def deleted(self, executions: Mapping[bytes, bytes]) -> None:
-        """Their job was deleted."""
+        """Forgets executions that are removed because their job was deleted."""
         for number, value in executions.items():
             self._kept[keys.unpack_id(value[rows.EXECUTION_JOB])].discard(keys.unpack_id(number))
 
     def is_superseded(self, execution: int, row: rows.ExecutionRow, others: Mapping[int, rows.ExecutionRow]) -> bool:
-        """Whether its tick was run anew by a backfill that could not find it any more."""
+        """Whether a backfill ran the execution's tick again, because retention had removed the execution."""
         removed_ms = self.removed_ms.get(execution)
         return removed_ms is not None and any(
             other.scheduled_for_ms == row.scheduled_for_ms
@@ -66,7 +66,7 @@ class Archive:
             for number, other in others.items()
         )
 
-    # --- what may go ------------------------------------------------------------------------------------------------
+    # --- what retention may remove ----------------------------------------------------------------------------------
 
     def _execution(self, context: ApplyContext, number: int, row: rows.ExecutionRow) -> None:
         now_ms, kept = context.now_ms, self._kept[row.job]
@@ -75,10 +75,11 @@ class Archive:
         if row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
             raise Violation(f"execution {number} is a dead letter that waits for its replay, and was removed")
         age_ms, most = self._retention_of(context, row.job)
-        # When it ended its worker says; not before it was leased. A time in the future counts as the rewind's.
+        # The worker reports the end time, so the lease time is the only safe lower bound. A time in the future predates
+        # a clock rewind, and counts as the time of the rewind.
         began_ms = max(context.rewind.to_ms if at_ms > now_ms else at_ms for at_ms in (row.fired_ms, row.leased_ms))
         is_old = bool(age_ms) and began_ms + age_ms <= now_ms
-        # Those count too that have gone before, by their age.
+        # Newer executions count even if retention has already removed them for their age.
         newer = sum(1 for other in self._began[row.job] if other > number)
         if not is_old and not 0 < most <= newer:
             ago_ms = now_ms - max(row.fired_ms, row.leased_ms)
@@ -100,13 +101,13 @@ class Archive:
         self.skips.append((job, first_ms, row))
 
     def _reaches_past(self, context: ApplyContext, job: int, most: int, time_ms: int) -> bool:
-        """Whether the newest `most` executions of the job, or a few more, begin later than that time."""
+        """Whether an execution at or before the cutoff of the newest `most` is scheduled later than `time_ms`."""
         oldest = sorted(self._began.get(job, ()))[: 1 - most or None] if most else []
         found = context.executions.get_many([keys.pack_id(number) for number in oldest])
         return any(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]) > time_ms for _, row in found)
 
     def _retention_of(self, context: ApplyContext, job: int) -> tuple[int, int]:
-        """For how long, and how many."""
+        """Returns the job's retention: the maximum age in milliseconds, and the number of executions to keep."""
         value = context.writer.get(context.tables.jobs, keys.pack_id(job))
         if value is None:
             return self.settings.age_ms, self.settings.executions
@@ -117,5 +118,5 @@ class Archive:
         )
 
     def summary(self) -> dict[str, int]:
-        """For people."""
+        """Returns the numbers of removed rows, for the seed's summary line."""
         return dict(Counter(executions=len(self.executions), jobs=len(self.jobs), skips=len(self.skips)))

@@ -1,4 +1,4 @@
-"""Judges the audit trail: each call that changes a job is found by that job with its caller, and none comes twice."""
+"""Checks the audit trail: each call that changes a job appears once in that job's trail, with its caller."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +14,7 @@ CALLER = "simulated client"
 
 
 class AuditWatch:
-    """Sees each command once."""
+    """Wraps the first application of each audited command. Raises Violation."""
 
     def __init__(self) -> None:
         self._recorded: set[tuple[int, int]] = set()

@@ -1,4 +1,7 @@
-"""Judges bulk actions by a plain scan of the store: they take every item that matches throughout, and no other."""
+"""Checks bulk actions against a full scan of the store.
+
+An action must process every item that matches its filter from start to end, and no item that does not match.
+"""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -19,15 +22,15 @@ _WAITING = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
 
 
 def small_steps() -> AbstractContextManager[object]:
-    """Lets faults and other commands come between the steps of an action."""
+    """Shrinks the steps of bulk actions, so that faults and other commands interleave with them."""
     return mock.patch.multiple(bulk_loop, STEP_ITEMS=2, PAUSE_S=0.2)
 
 
 class BulkWatch:
-    """Sees each command once."""
+    """Wraps the first application of each audited command and bulk step. Raises Violation."""
 
     def __init__(self) -> None:
-        # By action: the items that matched at its start.
+        # By action id: the items that matched when the action started.
         self._required: dict[int, set[int]] = {}
 
     def is_idle(self) -> bool:
@@ -52,7 +55,10 @@ class BulkWatch:
             self._exempt({job})
 
     def _exempt(self, items: set[int]) -> None:
-        """A job that others change may not match when its turn comes, and match again later."""
+        """Stops requiring these jobs.
+
+        A job that others change may not match when the action reaches it, yet match later.
+        """
         for required in self._required.values():
             required -= items
 
@@ -62,7 +68,7 @@ class BulkWatch:
         action = _action(context, step.action)
         if before.state != bulk_pb2.BULK_STATE_RUNNING:
             if action != before or resolved:
-                raise Violation(f"bulk action {action.id} goes on after its end")
+                raise Violation(f"bulk action {action.id} continues after its end")
             return
         if strangers := [
             item for item in step.items if item > action.newest_id or _fails_filter(context, action, item)
@@ -70,13 +76,13 @@ class BulkWatch:
             raise Violation(f"bulk action {action.id} takes {strangers}, which do not match")
         on_dead_letters = bulk_pb2.BulkKind.Name(action.kind).endswith("DEAD_LETTERS")
         if on_dead_letters and resolved != action.changed - before.changed:
-            raise Violation(f"bulk action {action.id} has settled {resolved} dead letters, and counts otherwise")
+            raise Violation(f"bulk action {action.id} has resolved {resolved} dead letters, but its count differs")
         if action.kind in (bulk_pb2.BULK_KIND_PAUSE_JOBS, bulk_pb2.BULK_KIND_RESUME_JOBS):
             self._exempt(set(step.items))
         if action.state == bulk_pb2.BULK_STATE_DONE:
             left = [item for item in self._required.pop(action.id) if _is_required(context, action, item)]
             if len(left) > action.refused:
-                raise Violation(f"bulk action {action.id} is done, and has left out some of {left}")
+                raise Violation(f"bulk action {action.id} is done, and has missed some of {left}")
 
 
 def _action(context: ApplyContext, number: int) -> bulk_pb2.BulkAction:
@@ -90,7 +96,7 @@ def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes
 
 
 def _fails_filter(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
-    """Whether the item exists, and contradicts a filter of bulk_calls.py."""
+    """Whether the item exists and fails the action's filter. Only the filters of bulk_calls.py are supported."""
     if (row := _row(context, action, item)) is None:
         return False
     if action.kind in ON_EXECUTIONS:

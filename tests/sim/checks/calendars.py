@@ -1,4 +1,4 @@
-"""What calendars hold, and when: contents as they were put, and tick tables that were evaluated with them."""
+"""Tracks every version of each calendar, so that the checks can compute which ticks a schedule had at any time."""
 
 import random
 from bisect import bisect_right
@@ -12,21 +12,21 @@ from raftsched.v1 import calendar_pb2
 
 SECOND_MS = 1_000
 DAY_MS = 86_400_000
-# Few, so that several schedules use the same one.
+# There are few names, so that several schedules share a calendar.
 NAMES = ("cal-0", "cal-1", "cal-2")
 NEVER_MS = 1 << 60
 
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """What one calendar holds: dates by the wall clock of whoever asks, and (start, end) in milliseconds."""
+    """The content of a calendar: dates in the schedule's time zone, and (start, end) windows in milliseconds."""
 
     dates: frozenset[str] = frozenset()
     windows: tuple[tuple[int, int], ...] = ()
 
     @classmethod
     def drawn(cls, rng: random.Random, now_ms: int) -> "Content":
-        """Of times near `now_ms`, so that a change of it matters in a simulation."""
+        """Returns random content near `now_ms`, so that it affects ticks within the simulation."""
         dates = {
             _date(now_ms + days * DAY_MS)
             for days, share in ((-2, 0.3), (-1, 0.6), (0, 0.15), (1, 0.3))
@@ -45,7 +45,7 @@ class Content:
         return cls(frozenset(message.dates), tuple(windows))
 
     def message(self, name: str) -> calendar_pb2.Calendar:
-        """The calendar of that name that holds it."""
+        """Returns a Calendar message with this name and content."""
         calendar = calendar_pb2.Calendar(name=name, dates=sorted(self.dates))
         for start_ms, end_ms in self.windows:
             window = calendar.windows.add()
@@ -54,18 +54,21 @@ class Content:
         return calendar
 
     def has(self, at_ms: int, wall: datetime) -> bool:
-        """Whether it has an instant, at which the wall clock shows `wall`."""
+        """Whether the calendar covers the instant `at_ms`, whose local time is `wall`."""
         return wall.date().isoformat() in self.dates or any(start <= at_ms < end for start, end in self.windows)
 
 
-# By name.
+# The contents of calendars, by name.
 Contents = Mapping[str, Content]
 
 
 @dataclass(slots=True)
 class Table:
-    """The ticks later than `after_ms` were evaluated with these contents, until another table takes its place. Up to
-    `unsure_until_ms` jobs may still have had the ticks of the table before."""
+    """One version of a tick table, the stored list of a cron schedule's coming ticks.
+
+    The ticks after `after_ms` were computed from `contents`, until a later version replaced them. Up to
+    `unsure_until_ms`, jobs may still have followed the previous version.
+    """
 
     after_ms: int
     contents: Contents
@@ -79,18 +82,18 @@ class CalendarBook:
     versions: dict[str, list[tuple[int, Content]]] = field(default_factory=dict)
 
     def put(self, key: bytes, value: bytes) -> None:
-        """A row of the calendars' table, about to be written."""
+        """Records a calendar row that is about to be written."""
         message = calendar_pb2.Calendar.FromString(value[rows.CALENDAR.size :])
         version = rows.CALENDAR.unpack_from(value)[0]
         self.versions.setdefault(key.partition(b"\x00")[2].decode(), []).append((version, Content.of(message)))
 
     def newest(self, schedule: Schedule) -> int:
-        """The version of the newest of a schedule's calendars; 0: it has none."""
+        """Returns the highest version among the schedule's calendars, or 0 if it uses none."""
         uses = schedule.message.calendars
         return max((self.versions[use.calendar][-1][0] for use in uses), default=0)
 
     def as_of(self, names: list[str], version: int) -> Contents:
-        """What they held when the newest of them had this version."""
+        """Returns the contents of these calendars as of a version."""
         found = {}
         for name in names:
             versions = self.versions[name]
@@ -98,7 +101,7 @@ class CalendarBook:
         return found
 
     def all_of(self, names: list[str]) -> list[Contents]:
-        """What they held at any time."""
+        """Returns every combination of contents that these calendars have had."""
         versions = sorted({version for name in names for version, _ in self.versions.get(name, ())})
         return [self.as_of(names, version) for version in versions] if all(map(self.versions.get, names)) else []
 

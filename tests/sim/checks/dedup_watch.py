@@ -1,4 +1,4 @@
-"""Keys that handlers claim: who has them, what is known of them."""
+"""Checks that a dedup key has one owner at a time, and that its work is not repeated while the key is kept."""
 
 from dataclasses import dataclass, field
 
@@ -13,7 +13,7 @@ _LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """A key whose completion was confirmed, by the replicated clock. Until `until_ms` nobody else may do it."""
+    """A confirmed completion of a key. Nobody else may claim the key before `until_ms` on the replicated clock."""
 
     token: int
     result: bytes
@@ -23,23 +23,25 @@ class Done:
 
 @dataclass(slots=True)
 class KeyBook:
-    """What is known of keys."""
+    """The latest confirmed completion of each dedup key."""
 
     done: dict[str, Done] = field(default_factory=dict)
 
     def confirm(self, key: str, new: Done) -> None:
-        """Raises Violation when another had certainly done it, and its time was not over."""
+        """Records a completion. Raises Violation if another lease had certainly completed the key, and it had not
+        expired.
+        """
         old = self.done.get(key)
         if old is not None and old.token != new.token and old.until_ms > new.confirmed_ms:
             if new.until_ms > old.confirmed_ms:
                 raise Violation(f"key {key} was done by {old.token}, and done again by {new.token}")
-            # The answer was long on its way: another has done it since.
+            # The response was delayed, and another lease has completed the key since it expired.
             return
         self.done[key] = new
 
 
 def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """A key's row is about to be written. Raises Violation when it takes the key from who has it."""
+    """Checks a dedup row that is about to be written. Raises Violation if it takes the key from its owner."""
     new = DedupRow.unpack(value)
     before = context.writer.get(context.tables.dedup, key)
     old = DedupRow.unpack(before) if before is not None else None

@@ -1,4 +1,4 @@
-"""What jobs that depend on others must have done: their occurrences follow from what became of their upstreams."""
+"""Derives which occurrences a dependent job must have run from the outcomes of its upstreams."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -17,14 +17,14 @@ RULES = (_ALL_SUCCESS, _ALL_DONE, _ANY_SUCCESS, _NONE_FAILED)
 _TO_COME = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED, rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED)
 _SUCCEEDED, _FAILED, _SKIPPED = ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED
 
-# The accounts of the jobs that one depends on; None: it was deleted, and nothing is known of it.
+# The accounts of a job's upstreams. None stands for a deleted upstream, about which nothing is known.
 Upstreams = Sequence[Account | None]
 
 
 def expect(account: Account, accounts: Mapping[str, Account], *, all_notified: bool) -> None:
-    """Adds what the job must have run and may have run. Its upstreams' accounts are complete already.
+    """Adds the job's required and optional times to its account. The accounts of its upstreams must be complete.
 
-    `all_notified`: nobody has yet to be told of an end.
+    `all_notified` means that every outcome has been propagated to its downstreams.
     """
     upstreams = [accounts.get(key) for key in account.record.upstreams]
     started = {
@@ -37,7 +37,7 @@ def expect(account: Account, accounts: Mapping[str, Account], *, all_notified: b
     twice = [time_ms for time_ms, count in times_ms.items() if count > 1]
     if not account.rerun.issuperset(twice):
         raise Violation(f"{account.record.key} ran twice for {twice[:3]}, though each upstream counts once")
-    # What ran again because a tick was run anew that had been removed.
+    # These ticks ran twice because a backfill repeated an upstream's tick that retention had removed.
     account.superseded |= {
         number
         for number, one in started.items()
@@ -57,7 +57,7 @@ def expect(account: Account, accounts: Mapping[str, Account], *, all_notified: b
 
 
 def _check_met(account: Account, started: rows.ExecutionRow, upstreams: Upstreams) -> None:
-    """Where its rule asks for successes, they had come before it began."""
+    """Checks that the successes which the job's rule requires had happened before this execution fired."""
     if account.record.rule not in (_ALL_SUCCESS, _ANY_SUCCESS):
         return
     had = [upstream is None or _has_succeeded_by(upstream, account, started) for upstream in upstreams]
@@ -77,10 +77,10 @@ def _has_succeeded_by(upstream: Account, account: Account, started: rows.Executi
 
 
 def _expect_instances(account: Account, upstreams: Upstreams, times_ms: set[int]) -> None:
-    """An instance for each time of its upstreams: whatever the rule, it is met where all have succeeded."""
+    """Expects a run for each tick at which all upstreams succeeded, since that meets every rule."""
     known = [upstream for upstream in upstreams if upstream is not None]
     if len(known) < len(upstreams):
-        # What the others did is not known any more.
+        # The ticks of the deleted upstreams are unknown, so any recorded time is acceptable.
         account.optional += sorted({*times_ms, *account.waiting, *(first_ms for first_ms, _ in account.skips)})
     ticking = [upstream for upstream in known if _ticks(upstream)]
     possible = {time_ms for upstream in ticking for time_ms in (*upstream.required, *upstream.optional)}
@@ -90,7 +90,7 @@ def _expect_instances(account: Account, upstreams: Upstreams, times_ms: set[int]
     if account.record.cancel_asked_ms is not None or account.row is None or len(known) < len(upstreams):
         return
     if account.row.state == rows.JOB_BLOCKED_PAUSED:
-        # What its upstreams let run starts once it is resumed.
+        # The paused job starts its ready ticks only when it is resumed.
         return
     if all(_ticks(upstream) or _has_only_succeeded(upstream) for upstream in known):
         succeeded = set.intersection(*(_counted_ms(upstream, account) for upstream in ticking))
@@ -98,17 +98,19 @@ def _expect_instances(account: Account, upstreams: Upstreams, times_ms: set[int]
 
 
 def _ticks(account: Account) -> bool:
+    """Whether the job runs for ticks, either of its own schedule or of recurring upstreams."""
     return account.record.is_recurring or account.record.follows_ticks
 
 
 def _counted_ms(upstream: Account, account: Account) -> set[int]:
-    """Of the ticks that succeeded, those that began when the job that waits was there."""
+    """Returns the upstream's successful ticks that fired after the dependent job was created."""
     assert account.row is not None
     # Jobs of one workflow were created together.
     since_ms = account.row.created_ms + (0 if account.record.is_node else 1)
     early = {one.scheduled_for_ms for one in upstream.executions.values() if one.fired_ms < since_ms}
     if upstream.record.follows_ticks:
-        # Its instance may have been given up before that, and be revived later: that begins none anew.
+        # The upstream may have failed the tick before that time and been revived later. A revival starts no new
+        # instance.
         early |= {one.scheduled_for_ms for one in upstream.executions.values() if one.scheduled_for_ms < since_ms}
     return _succeeded_ms(upstream) - early
 
@@ -118,7 +120,7 @@ def _succeeded_ms(account: Account) -> set[int]:
 
 
 def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_notified: bool) -> None:
-    """Whether the rule allows the state in which a job that runs once has come to rest."""
+    """Raises Violation unless the dependency rule allows the final state of a one-off dependent job."""
     rule, key = account.record.rule, account.record.key
     known = [upstream for upstream in upstreams if upstream is not None]
     if state == rows.JOB_BLOCKED and all_notified and not any(map(_is_open, known)):
@@ -145,16 +147,20 @@ def _check_state(account: Account, state: int, upstreams: Upstreams, *, all_noti
             _NONE_FAILED: any(_FAILED in one for one in ends),
         }
         if not unmet[rule]:
-            raise Violation(f"{key} was given up, and its rule {rule} is or can be met by {account.record.upstreams}")
+            raise Violation(
+                f"{key} is UPSTREAM_FAILED, but its rule {rule} is or can be met by {account.record.upstreams}"
+            )
 
 
 def _newest_ends(account: Account) -> set[int]:
-    """What its last run came to, such as a replay of one that had failed, and what else may have been told first."""
+    """Returns the outcome of the job's newest execution, and any other outcome that downstreams may have received
+    first.
+    """
     assert account.row is not None
     if account.row.state == rows.JOB_UPSTREAM_FAILED:
         return {_FAILED}
     ends = {account.executions[max(account.executions)].status} if account.executions else {_SKIPPED}
-    # Cancelled before its time, perhaps after it was triggered.
+    # The job may have been triggered, and then cancelled before its scheduled time.
     return ends | {_SKIPPED} if account.row.state == rows.JOB_CANCELLED else ends
 
 
@@ -165,10 +171,10 @@ def _is_open(account: Account) -> bool:
 
 
 def _has_ended(account: Account) -> bool:
-    """At some time, perhaps before it was replayed."""
+    """Whether the job has ended at some time, even if it was replayed afterwards."""
     if account.row is not None and account.row.state in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
         return True
-    # A replay shows that what it replays had ended, and one that is revived has been given up before.
+    # A replay implies an earlier end, and a revived dependent job had failed before.
     return bool(account.executions) or account.record.rule != 0
 
 

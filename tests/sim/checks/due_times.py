@@ -1,5 +1,7 @@
-"""When executions may begin, to the millisecond: what has a jitter around its scheduled times begins before some of
-them, and so may what depends on it."""
+"""Checks to the millisecond that no execution fires before it is due.
+
+A job with jitter around its scheduled times may be due before them, and so may its downstreams.
+"""
 
 from dataclasses import dataclass, field
 
@@ -13,24 +15,27 @@ from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.checks.ledger import JobRecord, Ledger
 from tests.sim.world.timeline import Violation
 
-# What is triggered gets a time that no other occurrence has.
+# A trigger gets a scheduled time that no other occurrence has, which may lie up to this far in the future.
 TRIGGERED_AHEAD_MS = 100
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
 @dataclass(slots=True)
 class DueTimes:
-    """Over all executions. Raises Violation."""
+    """Checks the creation time of every execution. Raises Violation."""
 
     # Executions that began before their scheduled times.
     early: int = 0
-    # By job, since it may be gone when what depends on it begins.
+    # Each job's jitter offset. It is cached because the job may be deleted before its downstreams start.
     _offsets_ms: dict[int, int] = field(default_factory=dict)
-    # By job: until when it had another jitter, and which; none where a change of its schedule made up for it.
+    # By job: the time of each update, and the jitter offset before it. The offset is 0 for a change of schedule.
     _before: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
 
     def began(self, context: ApplyContext, execution: int, row: rows.ExecutionRow, *, is_updated: bool) -> None:
-        """`is_updated`: by the command that changes its job, which fires what its jitter still delays."""
+        """Checks a new execution.
+
+        `is_updated` means that an update of the job fired it, which cuts a jitter delay short.
+        """
         scheduled_ms, cause = row.scheduled_for_ms, row.cause
         due_ms = self._due_ms(context, row.job, row.profile, scheduled_ms)
         if cause == execution_pb2.EXECUTION_CAUSE_TRIGGER:
@@ -39,23 +44,25 @@ class DueTimes:
             due_ms = scheduled_ms
         elif cause not in _OF_SCHEDULE or is_updated:
             due_ms = min(due_ms, scheduled_ms)
-        # A tick that was due before a rewind may leave a queue, be replayed or start its dependents afterwards.
+        # A tick that was due before a clock rewind may leave a queue, be replayed or start its downstreams afterwards.
         was_due = ran_ahead.has_run(context, keys.pack_id(row.job), scheduled_ms) or (
             bool(cause or context.rewind.phase) and due_ms <= context.rewind.from_ms
         )
         if context.now_ms < due_ms and not was_due:
             what = (
-                "" if due_ms == scheduled_ms else f", {due_ms - scheduled_ms} ms from {scheduled_ms} on by its jitter"
+                ""
+                if due_ms == scheduled_ms
+                else f", {due_ms - scheduled_ms} ms from {scheduled_ms} because of its jitter"
             )
             raise Violation(f"execution {execution} fired {due_ms - context.now_ms} ms early{what}")
         self.early += context.now_ms < scheduled_ms
 
     def changed(self, context: ApplyContext, job: int, old: bytes | None, new: bytes | None) -> None:
-        """A job's row may be another, by an update."""
+        """Records an update that may have changed the job's schedule or jitter."""
         if old is None or new is None:
             return
         if any(old[part] != new[part] for part in (rows.JOB_SCHEDULE, rows.JOB_SCHEDULED_FOR)):
-            # What its jitter delayed was started, or waits in the queue for what is under way.
+            # The update has started the occurrence that jitter delayed, or has put it into the overlap queue.
             self._before.setdefault(job, []).append((context.now_ms, 0))
         if old[rows.JOB_PROFILE] == new[rows.JOB_PROFILE]:
             return
@@ -65,7 +72,10 @@ class DueTimes:
             self._before.setdefault(job, []).append((context.now_ms, offsets_ms[0]))
 
     def _due_ms(self, context: ApplyContext, job: int, profile: int, scheduled_ms: int) -> int:
-        """When it is due for that time; of what depends on others, when that may be at the earliest."""
+        """Returns the due time of an occurrence.
+
+        For a dependent job, this is the earliest due time of its upstreams.
+        """
         found = context.catalog.profile(keys.pack_small_id(profile))
         if not found.depends:
             self._offsets_ms[job] = _offset_ms(job, found.message)
@@ -81,7 +91,9 @@ class DueTimes:
         return self._due_ms(context, keys.unpack_id(key), keys.unpack_small_id(value[rows.JOB_PROFILE]), scheduled_ms)
 
     def _due_by_jitter_ms(self, job: int, scheduled_ms: int) -> int:
-        """By what it has now, or had when that time came."""
+        """Returns the earliest due time under the job's current jitter, or under an earlier jitter that had
+        come due.
+        """
         earlier = [
             scheduled_ms + offset_ms
             for at_ms, offset_ms in self._before.get(job, ())
@@ -91,18 +103,18 @@ class DueTimes:
 
 
 def offset_ms(settings: job_pb2.Job, job: int) -> int:
-    """From the scheduled times of a job with these settings, whose id is `job`, to when it is due."""
+    """Returns the offset from scheduled time to due time for the job with these settings and this id."""
     is_around = settings.jitter_mode == job_pb2.JITTER_MODE_AROUND
     return _offset_ms(job, command_pb2.Profile(jitter_ms=settings.jitter.ToMilliseconds(), jitter_around=is_around))
 
 
 def late_ms(record: JobRecord, job: int) -> int:
-    """As offset_ms, with the jitter of all it may have had that makes it due last."""
+    """Returns the largest `offset_ms` among all jitter settings that the job may have had."""
     return max(offset_ms(settings, job) for settings in (record.settings, *record.later_jitters))
 
 
 def early_ms(ledger: Ledger, record: JobRecord, job_of: dict[str, int]) -> int:
-    """How long before its scheduled times a job may run: as its jitter says, or that of what it depends on."""
+    """Returns how long before a scheduled time the job may run, given its jitter or that of its upstreams."""
     if record.upstreams:
         return max(early_ms(ledger, ledger.jobs[key], job_of) for key in record.upstreams)
     job = job_of.get(record.key, record.job_id)

@@ -1,4 +1,4 @@
-"""Follows the change feed as a reader would, and checks it against the state and the promises of alerts."""
+"""Reads the change feed after every entry, and checks it against the state and against the promises of alerts."""
 
 from collections import Counter
 
@@ -17,11 +17,11 @@ _STATES = frozenset(map(int, ExecutionState))
 
 
 class FeedWatch:
-    """Raises Violation."""
+    """Compares each entry's events with its writes, and tracks the open alerts. Raises Violation."""
 
     def __init__(self) -> None:
         self.raised: Counter[str] = Counter()
-        # The present entry's changes of state, as (execution, job, state).
+        # The state changes of the current entry, as (execution, job, state).
         self._expected: list[tuple[int, int, int]] = []
         self._jobs: int | None = None
         self._open: dict[Subject, int] = {}
@@ -52,7 +52,7 @@ class FeedWatch:
                 self._follow_alert(machine, section.type, alert_pb2.Alert.FromString(section.alert))
         # The sort is stable, so each execution's changes keep their order.
         if sorted(reported, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
-            raise Violation(f"the feed tells {reported} of an entry that did {self._expected}")
+            raise Violation(f"the feed reports {reported} for an entry that did {self._expected}")
         self._expected.clear()
         before, self._jobs = self._jobs, machine.count_jobs()
         if before is not None and before + added != self._jobs:
@@ -80,7 +80,7 @@ class FeedWatch:
             raise Violation(f"alert {alert.id} repeats the open alert {self._open[subject]}")
         self._open[subject] = alert.id
         self.raised[alerts.kind_name(alert.kind)] += 1
-        # An attempt or a dead letter is one breach for good. Other kinds can come back, as when a lease is returned.
+        # An attempt or a dead letter breaches a rule only once. Other breaches can recur, as when a lease is released.
         if alert.job_id and alert.kind in (alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_DEAD_LETTER):
             breach = (subject, alert.execution_id, alerts.ms_of(alert.since_time))
             if breach in self._breaches and not machine.rewind.epoch:
@@ -89,7 +89,10 @@ class FeedWatch:
 
 
 def _check_all_clear(machine: Machine, alert: alert_pb2.Alert) -> None:
-    """An alert that ends with its cause leaves no dead letter of its time behind, unless a new alert has taken over."""
+    """Checks that a dead-letter alert is not resolved while a dead letter from its lifetime remains.
+
+    That is allowed only if a new alert has taken over.
+    """
     rule, view = machine.alerts.rule_of(alert), machine.view()
     if rule is None or not alert.job_id or machine.rewind.epoch or rule.open.keys() & {0, alert.job_id}:
         return

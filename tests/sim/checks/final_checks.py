@@ -1,4 +1,7 @@
-"""The judgement at the end of a simulation, when all faults are over and everything should have drained."""
+"""Checks a node's stored state, and accounts for every job at the end of a simulation.
+
+The index checks also run periodically. The accounting runs after the faults have ended and all due work has drained.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Container
@@ -31,7 +34,7 @@ _UNFIRED = {rows.JOB_WAITING, rows.JOB_AWAITING_TICKS}
 
 
 class StateView(Node):
-    """A node's state, read and checked as the tests of the state machine do."""
+    """Reads and checks a node's state, reusing the `Node` helper of the state machine's unit tests."""
 
     def __init__(self, machine: Machine, store: Store, history: History | None = None) -> None:
         self.machine = machine
@@ -45,11 +48,11 @@ class StateView(Node):
         return {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
 
     def skips(self) -> list[tuple[int, int, rows.SkippedRow]]:
-        """(job, first, row)."""
+        """Returns the job id, the first skipped time and the row of every skip record."""
         return [(*keys.unpack_pair(key), rows.SkippedRow.unpack(value)) for key, value in self.table("skipped")]
 
     def waiting(self) -> list[tuple[int, int]]:
-        """(job, scheduled time) of what is in overlap queues."""
+        """Returns the job id and scheduled time of every occurrence in an overlap queue."""
         return [
             (keys.unpack_id(key[: keys.ID_BYTES]), rows.WAITING.unpack_from(value)[0])
             for key, value in self.table("extras")
@@ -67,7 +70,8 @@ class StateView(Node):
         self._check_overlap(jobs)
         self._check_calendars(jobs)
         self._check_ticks(jobs)
-        # A deleted job's history goes in later steps, and with it the extras of its executions.
+        # A deleted job's history is removed in later steps, together with the auxiliary rows ("extras") about its
+        # executions.
         going = {keys.unpack_deadline(key)[2] for key, _ in self.table("deadlines") if key[0] == keys.DELETION}
         extras = {(keys.unpack_id(key[: keys.ID_BYTES]), key[keys.ID_BYTES]) for key, _ in self.table("extras")}
         of_history = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
@@ -81,7 +85,7 @@ class StateView(Node):
             raise Violation(f"two live jobs have the same name: {names}")
 
     def _check_calendars(self, jobs: dict[int, rows.JobRow]) -> None:
-        """Those that a schedule uses are there."""
+        """Checks that every calendar that a live schedule uses exists."""
         there = {key for key, _ in self.table("calendars")}
         catalog = self.machine._context.catalog
         for number in {row.schedule for row in jobs.values() if row.schedule and row.state in _LIVE_STATES}:
@@ -90,7 +94,7 @@ class StateView(Node):
                     raise Violation(f"schedule {number} uses calendar {use.calendar}, which is not there")
 
     def _check_ticks(self, jobs: dict[int, rows.JobRow]) -> None:
-        """Jobs wait for ticks that their schedules have, unless those have just changed."""
+        """Checks that each cron job waits for a tick of its schedule, unless the ticks have just changed."""
         context = self.machine._context
         if context.rewind.phase or any(key == meta_keys.META_RESTAMPING for key, _ in self.table("meta")):
             return
@@ -103,7 +107,10 @@ class StateView(Node):
                 raise Violation(f"job {number} waits for {row.scheduled_for_ms}, which is no tick of its schedule")
 
     def check_tables(self, history: History) -> None:
-        """When nothing has changed for a while: coming ticks follow from what calendars hold now."""
+        """Checks that the coming ticks match the current calendars.
+
+        This is valid only after a while without changes.
+        """
         context = self.machine._context
         ticks: defaultdict[int, set[int]] = defaultdict(set)
         for key, _ in self.table("ticks"):
@@ -114,7 +121,7 @@ class StateView(Node):
             schedule = context.catalog.schedule(keys.pack_small_id(number))
             version, newest = context.ticks.rules.of(number).calendars_version, history.calendars.newest(schedule)
             if version != newest:
-                raise Violation(f"schedule {number} has ticks by its calendars of {version}, and they are of {newest}")
+                raise Violation(f"schedule {number} has ticks for calendar version {version}, not {newest}")
             until_ms = min(max(ticks[number], default=0), context.now_ms + 10 * MINUTE_MS)
             spec = decoded(schedule.message.SerializeToString(), 0)
             if spec.calendars:
@@ -122,16 +129,16 @@ class StateView(Node):
                 found = {tick_ms for tick_ms in ticks[number] if context.now_ms < tick_ms <= until_ms}
                 if not set(sure) <= found <= {*sure, *maybe}:
                     wrong = sorted(found.symmetric_difference(sure))
-                    raise Violation(f"schedule {number} has others of {wrong[:3]} as ticks than its calendars allow")
+                    raise Violation(f"schedule {number} disagrees with its calendars about the ticks {wrong[:3]}")
 
     def _check_overlap(self, jobs: dict[int, rows.JobRow]) -> None:
-        """Of a job whose occurrences must not overlap, one of its schedule at most is not finished."""
+        """Checks that a job whose policy forbids overlap has at most one unfinished execution from its schedule."""
         in_progress = Counter(
             row.job for row in self.executions().values() if row.cause in _OF_SERIES and row.status not in OVER
         )
         for number, count in in_progress.items():
             row = jobs.get(number)
-            # From before its policy was changed several may be left.
+            # Several executions may remain from before an update of the policy.
             is_bound = row is not None and number not in self._changed
             if (
                 count > 1
@@ -139,10 +146,10 @@ class StateView(Node):
                 and row is not None
                 and self.machine.profile(row.profile).overlap in _ONE_AT_A_TIME
             ):
-                raise Violation(f"{count} occurrences of job {number} are under way at once")
+                raise Violation(f"{count} occurrences of job {number} are in progress at once")
 
     def _check_unfinished(self, jobs: dict[int, rows.JobRow]) -> None:
-        """Of the jobs of which it has to be known, and of no others, it is noted what is not finished."""
+        """Checks that the `unfinished` table lists exactly the unfinished executions of the jobs that need tracking."""
         context = self.machine._context
         kept = {
             number
@@ -155,11 +162,13 @@ class StateView(Node):
             (row.job, number) for number, row in self.executions().items() if row.status not in OVER and row.job in kept
         }
         if noted != found:
-            raise Violation(f"noted as unfinished {sorted(noted - found)[:5]}, and not {sorted(found - noted)[:5]}")
+            raise Violation(
+                f"wrongly listed as unfinished: {sorted(noted - found)[:5]}; missing: {sorted(found - noted)[:5]}"
+            )
 
 
 def is_drained(machine: Machine, store: Store, *, until_ms: int, slack_ms: int) -> bool:
-    """Whether nothing that is scheduled for a time before `until_ms` is left to do, and nothing is overdue now."""
+    """Whether all work scheduled before `until_ms` is finished, and nothing is overdue by more than `slack_ms`."""
     view = StateView(machine, store)
     if any(keys.due_ms_of(key) < machine.now_ms - slack_ms for key, _ in view.table("due")):
         return False
@@ -174,7 +183,7 @@ def is_drained(machine: Machine, store: Store, *, until_ms: int, slack_ms: int) 
 
 
 def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_ms: int) -> Report:
-    """Judges everything that was due before `until_ms` of the replicated clock. Raises Violation."""
+    """Accounts for everything that was due before `until_ms` on the replicated clock. Raises Violation."""
     view = StateView(machine, store, ledger.history)
     view.check_indexes()
     view.check_tables(ledger.history)
@@ -189,7 +198,7 @@ def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_m
     by_key = {account.record.key: account for account in accounts}
     for account in accounts:
         if account.record.upstreams:
-            # They come after their upstreams.
+            # Accounts are in creation order, so the upstreams' accounts are complete.
             dependencies.expect(account, by_key, all_notified=machine._context.graph.is_empty)
         account.finish()
         account.rerun |= {account.executions[number].scheduled_for_ms for number in account.superseded}
@@ -217,8 +226,10 @@ def check_final_state(ledger: Ledger, machine: Machine, store: Store, *, until_m
 
 
 def _dated(run: Run, account: Account | None, triggered: set[tuple[str, int]]) -> Run:
-    """What is triggered gets a time that no other occurrence has, and may run a moment before it, as may what has a
-    jitter around its times."""
+    """Moves the start of a legitimately early run to its scheduled time, so that the checker accepts it.
+
+    A triggered run, or a run with negative jitter, may start early.
+    """
     scheduled_for_ms = run.scheduled_for_ms
     if account is None or scheduled_for_ms is None:
         return run
@@ -239,7 +250,7 @@ def _accounts(
     key_of: dict[int, str],
     until_ms: int,
 ) -> list[Account]:
-    """Of every job that a client asked for."""
+    """Returns an account for every job that a client requested and did not try to delete."""
     of_job: defaultdict[int, dict[int, rows.ExecutionRow]] = defaultdict(dict)
     for number, row in executions.items():
         of_job[row.job][number] = row
@@ -253,7 +264,7 @@ def _accounts(
     found = []
     for record in ledger.jobs.values():
         if record.is_delete_asked:
-            # Nothing of it need be there.
+            # The job and its history may be gone.
             continue
         job = job_of.get(record.key, 0)
         found.append(
@@ -282,7 +293,7 @@ def _check_confirmed(
     executions: dict[int, rows.ExecutionRow],
     key_of: dict[int, str],
 ) -> None:
-    """What was confirmed is there."""
+    """Checks that every confirmed change is in the final state."""
     deleted = {record.key for record in ledger.jobs.values() if record.is_delete_asked}
     for record in ledger.jobs.values():
         if record.is_deleted and record.job_id in jobs.keys() - ledger.archive.jobs.keys():
@@ -308,7 +319,7 @@ def _check_confirmed(
         if execution in removed or (execution, token) in ledger.refused:
             continue
         row = executions.get(execution)
-        # Of one that was to be cancelled it is no matter how it ended, unless it succeeded.
+        # An execution with a requested cancel ends as cancelled, without counting the failure.
         is_cancelled = row is not None and row.status == ExecutionState.CANCELLED and execution in ledger.cancels_asked
         if row is None or not (row.failures or is_cancelled):
             raise Violation(f"the failure of execution {execution} was confirmed and is not there: {row}")
@@ -326,7 +337,7 @@ def _check_confirmed(
 
 
 def _check_results(ledger: Ledger, view: StateView) -> None:
-    """What handlers returned is there as long as their executions are, and is what was read of them."""
+    """Checks that each result is stored as long as its execution exists, and equals the value that was read."""
     kept = {keys.unpack_id(key): value.decode() for key, value in view.table("results")}
     for execution in view.executions():
         confirmed = ledger.results.get(execution)
@@ -338,14 +349,14 @@ def _check_results(ledger: Ledger, view: StateView) -> None:
 
 
 def _check_runs(ledger: Ledger, executions: dict[int, rows.ExecutionRow]) -> None:
-    """What workers ran is what they were to run, when they were to."""
+    """Checks that attempts had the right payload, and respected non-retryable errors and requested delays."""
     expected = {
         trigger.execution: trigger.payload
         for record in ledger.jobs.values()
         for trigger in record.triggers.values()
         if trigger.execution and trigger.payload
     }
-    # Those that waited in a queue before they ran were not told of.
+    # A trigger that waited in an overlap queue returned no execution id, so only its payload identifies it.
     own = {trigger.payload for record in ledger.jobs.values() for trigger in record.triggers.values()}
     for execution, payload in ledger.history.payloads.items():
         if ledger.payloads.get(execution) not in own:
@@ -370,4 +381,4 @@ def _check_runs(ledger: Ledger, executions: dict[int, rows.ExecutionRow]) -> Non
     for (execution, token), not_before_ms in ledger.not_before_ms.items():
         for run in runs_of[execution] if execution not in ledger.retries_asked else ():
             if run.token is not None and run.token > token and run.started_ms < not_before_ms:
-                raise Violation(f"execution {execution} was to rest until {not_before_ms}, and ran at {run.started_ms}")
+                raise Violation(f"execution {execution} had to wait until {not_before_ms}, and ran at {run.started_ms}")

@@ -1,4 +1,4 @@
-"""Which settings jobs had and which ticks schedules had, and when: seen as the first node applies commands."""
+"""Records how jobs' settings and schedules' ticks change over time, as seen by the first node to apply each command."""
 
 from dataclasses import dataclass, field
 
@@ -14,7 +14,7 @@ from tests.sim.actors.specs import Spec, decoded
 from tests.sim.checks.calendars import NEVER_MS, CalendarBook, Table
 from tests.sim.world.timeline import Violation
 
-# At the least.
+# Request ids are kept for at least this long.
 REQUEST_IDS_KEPT_MS = 60_000
 
 
@@ -23,7 +23,7 @@ Rows = tuple[bytes | None, ...]
 
 @dataclass(frozen=True, slots=True)
 class Era:
-    """From `begin_ms` on a job has this schedule; what was due until then is its earlier one's."""
+    """A period in which a job has one schedule. Ticks up to `begin_ms` belong to the previous schedule."""
 
     begin_ms: int
     spec: Spec
@@ -31,33 +31,36 @@ class Era:
 
 @dataclass(slots=True)
 class History:
-    """By job and by execution."""
+    """The history of all jobs and executions. Most fields are keyed by job id or execution id."""
 
     eras: dict[int, list[Era]] = field(default_factory=dict)
     # Jobs whose settings were changed, such as their policies.
     changed: set[int] = field(default_factory=set)
-    # What those executions must run with that were not given a payload of their own.
+    # The expected payload of each execution that does not override its job's payload.
     payloads: dict[int, str] = field(default_factory=dict)
     # When executions ended, by the replicated clock.
     ended_ms: dict[int, int] = field(default_factory=dict)
     calendars: CalendarBook = field(default_factory=CalendarBook)
-    # Requests that are carried out once: what they are about and their ids, and when each changed something.
+    # When each idempotent request changed the state, by the request's subject and id.
     carried_out_ms: dict[tuple[str, str], int] = field(default_factory=dict)
-    # Of schedules that use calendars: their tick tables in the order in which they came to be.
+    # For each schedule that uses calendars: the versions of its tick table, oldest first.
     tables: dict[Spec, list[Table]] = field(default_factory=dict)
     replaced: int = 0
-    # Those whose jobs have not all been looked at.
+    # The new tick tables to which not all jobs have been moved yet.
     _unsure: list[Table] = field(default_factory=list)
 
     def fired(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
-        """It runs with the payload that its job has now."""
+        """Records that the new execution must run with its job's current payload."""
         has_its_own = row.flags & rows.OWN_PAYLOAD or row.cause == execution_pb2.EXECUTION_CAUSE_REPLAY
         if not has_its_own:
             payload = context.writer.get(context.tables.payloads, keys.pack_id(row.job)) or b""
             self.payloads[execution] = payload.decode()
 
     def target_rows(self, context: ApplyContext, command: command_pb2.Command) -> Rows:
-        """The rows of what the command is about, to be compared with those after it: of a job that and its payload."""
+        """Returns the rows that the command targets, for comparison before and after.
+
+        For a job, these are the job's row and its payload.
+        """
         tables, get, kind = context.tables, context.writer.get, command.WhichOneof("op") or ""
         asked = getattr(command, kind)
         if kind == "put_calendar":
@@ -81,7 +84,7 @@ class History:
         return get(tables.jobs, number), get(tables.payloads, number)
 
     def updated(self, context: ApplyContext, whole: command_pb2.Command, before: Rows) -> None:
-        """A command was carried out, or refused."""
+        """Records an UpdateJob command after it was applied or refused."""
         command, after = whole.update_job, self.target_rows(context, whole)
         if after == before or after[0] is None or before[0] is None:
             return
@@ -94,7 +97,7 @@ class History:
             self.eras.setdefault(command.job, []).append(Era(context.now_ms, spec))
 
     def carried_out(self, context: ApplyContext, once: command_pb2.Once) -> None:
-        """A command of a request has changed something."""
+        """Records that a request changed the state. Raises Violation if the same request did so before."""
         request = (once.about, once.key)
         before_ms = self.carried_out_ms.get(request)
         if before_ms is not None and context.now_ms - before_ms < REQUEST_IDS_KEPT_MS:
@@ -104,11 +107,11 @@ class History:
     # --- ticks --------------------------------------------------------------------------------------------------------
 
     def table_begun(self, context: ApplyContext, schedule: Schedule, rules: meta_rows.TickTableRow) -> None:
-        """The schedule had not been in use."""
+        """Records the first tick table of a schedule that was not in use."""
         self._table(schedule, context.now_ms, rules)
 
     def table_replaced(self, schedule: Schedule, after_ms: int, rules: meta_rows.TickTableRow) -> None:
-        """Ticks later than `after_ms` have become others, and jobs may wait for those of before."""
+        """Records that the ticks after `after_ms` have changed. Jobs may still be waiting for the old ticks."""
         table = self._table(schedule, after_ms, rules)
         if table is not None:
             table.unsure_until_ms = NEVER_MS
@@ -116,15 +119,17 @@ class History:
             self.replaced += 1
 
     def entry_applied(self, context: ApplyContext) -> None:
-        """Whether all jobs have been looked at that might wait for ticks that have changed."""
+        """Ends the period of uncertainty once all jobs have been moved to the new ticks."""
         if self._unsure and context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is None:
             for table in self._unsure:
                 table.unsure_until_ms = context.now_ms
             self._unsure.clear()
 
     def ticks(self, spec: Spec, first_ms: int, end_ms: int) -> tuple[list[int], list[int]]:
-        """What jobs with that schedule had from `first_ms` on and before `end_ms`, and what they may have had: around a
-        change that came late."""
+        """Returns the certain and the possible ticks of the schedule in [first_ms, end_ms).
+
+        A tick is only possible if a calendar changed shortly before it.
+        """
         if not spec.calendars:
             return spec.ticks(first_ms, end_ms), []
         tables = self.tables.get(spec, [])
@@ -139,7 +144,10 @@ class History:
         return sure, maybe
 
     def ticks_ever(self, spec: Spec, first_ms: int, end_ms: int) -> set[int]:
-        """What may be run anew, whatever calendars held by then; of an interval also those before its first one."""
+        """Returns the ticks that a backfill may run, under any version of the calendars.
+
+        An interval also extends backwards from its start.
+        """
         if not spec.calendars:
             return set(spec.ticks(first_ms, end_ms, both_ways=True))
         all_contents = self.calendars.all_of(spec.calendar_names)
@@ -155,8 +163,9 @@ class History:
 
 
 def _tables_of(tables: list[Table], at_ms: int) -> list[int]:
-    """The table that says whether this is a tick: the newest that says anything of it. More than one when that was not
-    sure at that time."""
+    """Returns the position of the newest table that covers the instant, and of older tables that jobs may have
+    followed.
+    """
     found = []
     for number in reversed(range(len(tables))):
         if tables[number].after_ms < at_ms:

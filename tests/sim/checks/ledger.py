@@ -1,4 +1,4 @@
-"""What clients asked for, what workers did, and what the cluster confirmed: the material that is judged at the end."""
+"""The ledger of what clients requested, what workers did, and what the cluster confirmed. The final checks read it."""
 
 from dataclasses import dataclass, field
 
@@ -12,13 +12,13 @@ from tests.sim.checks.history import History
 
 @dataclass(slots=True)
 class Trigger:
-    """A run that a client asked for beside a job's schedule."""
+    """A client's request to run a job outside its schedule."""
 
-    # Empty: that of the job.
+    # Empty means the job's payload.
     payload: str
-    # Once confirmed: what it was told.
+    # The remaining fields come from the response.
     is_confirmed: bool = False
-    # 0: skipped, or it waits.
+    # 0 if the occurrence was skipped or queued.
     execution: int = 0
     scheduled_for_ms: int = 0
     skipped: bool = False
@@ -26,40 +26,41 @@ class Trigger:
 
 @dataclass(slots=True)
 class JobRecord:
-    """A job that a client asked for; its payload is `key`. Times are of the replicated clock."""
+    """A job that a client requested. Its payload starts with `key`. Times are by the replicated clock."""
 
     key: str
-    # How its handler behaves, see worker.py.
+    # The name selects the handler's behaviour; see handlers.py.
     handler: str
     request_id: str
     asked_ms: int
-    # By the client's own clock.
+    # The time of the request by the client's clock.
     asked_s: float
     # A one-off's time.
     due_ms: int = 0
-    # The earliest time that it was given later on, 0: none.
+    # The earliest due time that a reschedule requested, or 0.
     earliest_ms: int = 0
-    # Of a recurring one; later ones that were asked for.
+    # The first schedule of a recurring job, and the schedules that updates requested.
     spec: Spec | None = None
     later_specs: list[Spec] = field(default_factory=list)
     name: str = ""
     # Values of raftsched.v1.OverlapPolicy and CatchUpPolicy; 0 for a one-off.
     overlap: int = 0
     catch_up: int = 0
-    # Whatever else it was created with.
+    # The other settings at creation.
     settings: job_pb2.Job = field(default_factory=job_pb2.Job)
-    # What it was to have later on, policies included.
+    # The policies that updates requested.
     later_settings: list[job_pb2.Job] = field(default_factory=list)
-    # Those whose jitter it was to have later on.
+    # The jitter settings that updates requested.
     later_jitters: list[job_pb2.Job] = field(default_factory=list)
-    # In a workflow: keys of the jobs that it depends on, by which rule, and whether it has an instance for each tick.
+    # Whether the job is a workflow step; the keys of its upstreams; its dependency rule; and whether it runs for every
+    # tick of recurring upstreams.
     is_node: bool = False
     upstreams: list[str] = field(default_factory=list)
     rule: int = 0
     follows_ticks: bool = False
-    # Outside of a workflow: ids of those jobs.
+    # The ids of the upstreams, for a dependent job outside a workflow.
     upstream_ids: list[int] = field(default_factory=list)
-    # Once confirmed.
+    # 0 until the creation is confirmed.
     job_id: int = 0
     confirmed_ms: int | None = None
     cancel_asked_ms: int | None = None
@@ -67,7 +68,7 @@ class JobRecord:
     is_pause_asked: bool = False
     is_delete_asked: bool = False
     is_deleted: bool = False
-    # From when and before when ticks were to be run that are past.
+    # The start and end of each requested backfill.
     backfills: list[tuple[int, int]] = field(default_factory=list)
     # By request id.
     triggers: dict[str, Trigger] = field(default_factory=dict)
@@ -78,7 +79,7 @@ class JobRecord:
 
     @property
     def all_settings(self) -> list[job_pb2.Job]:
-        """All that it may have had at some time, policies included."""
+        """Every version of the settings that the job may have had, including its policies."""
         first = job_pb2.Job()
         first.CopyFrom(self.settings)
         first.overlap, first.catch_up = self.overlap, self.catch_up  # type: ignore[assignment]
@@ -87,7 +88,7 @@ class JobRecord:
 
 @dataclass(slots=True)
 class RunRecord:
-    """A run under way or over."""
+    """An attempt that is in progress or finished."""
 
     run: Run
     job_id: int
@@ -95,9 +96,9 @@ class RunRecord:
 
 @dataclass(slots=True)
 class Ledger:
-    """Filled by clients and workers."""
+    """The records that clients and workers add during one simulation."""
 
-    # What is not there any more, since it was kept for long enough.
+    # The rows that retention has removed.
     archive: Archive = field(default_factory=Archive)
     history: History = field(default_factory=History)
 
@@ -105,11 +106,11 @@ class Ledger:
     jobs_asked: int = 0
     runs: list[Run] = field(default_factory=list)
     completions: list[Completion] = field(default_factory=list)
-    # (execution, token) that the cluster has confirmed as failed.
+    # The (execution, token) of each failure that the cluster has confirmed.
     failures: list[tuple[int, int]] = field(default_factory=list)
-    # Dead letters that were replayed, and as what.
+    # Maps each replayed dead letter to its new execution.
     replays: dict[int, int] = field(default_factory=dict)
-    # The highest index that any answer to a change was given at.
+    # The highest log index in any response to a change.
     response_index: int = 0
     # Executions that kill their workers, and (execution, token) of leases that a worker had no handler for.
     poisoned: set[int] = field(default_factory=set)
@@ -117,20 +118,21 @@ class Ledger:
     # Executions whose handlers began, newest last, and with which payload.
     begun: list[int] = field(default_factory=list)
     payloads: dict[int, str] = field(default_factory=dict)
-    # Executions that a client wanted cancelled; whether they were at once.
+    # The executions that a client tried to cancel.
     cancels_asked: set[int] = field(default_factory=set)
     # Executions whose backoff a client has tried to end.
     retries_asked: set[int] = field(default_factory=set)
+    # For each confirmed cancel: whether the execution was cancelled immediately.
     cancels_confirmed: dict[int, bool] = field(default_factory=dict)
-    # (execution, token) -> before which time of the replicated clock no later lease of it may begin to run.
+    # By (execution, token): the replicated time before which no later attempt may start.
     not_before_ms: dict[tuple[int, int], int] = field(default_factory=dict)
-    # (token, execution) that some worker was given, ever.
+    # Every (token, execution) that any worker has received.
     granted: set[tuple[int, int]] = field(default_factory=set)
     keys: KeyBook = field(default_factory=KeyBook)
-    # What executions returned, as was confirmed, and as was read.
+    # The results of executions, as confirmed to workers and as read by downstream handlers.
     results: dict[int, str] = field(default_factory=dict)
     results_read: dict[int, str] = field(default_factory=dict)
-    # Names of those that were ever asked for.
+    # The names of the calendars that clients have put and not deleted.
     calendars: set[str] = field(default_factory=set)
     calls: dict[str, int] = field(default_factory=dict)
 

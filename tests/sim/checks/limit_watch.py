@@ -1,4 +1,4 @@
-"""Checks limits and the pauses of queues at every lease, with counts and buckets of its own."""
+"""Checks limits and queue pauses at every lease, with independent counters and token buckets."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -15,7 +15,10 @@ _LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 @dataclass(slots=True)
 class Bucket:
-    """In millionths of an execution: a rate, of executions in 1,000 s, gives as many of these in a millisecond."""
+    """A token bucket. `level` is in millionths of an execution.
+
+    `rate` is in executions per 1,000 s, which equals millionths per millisecond.
+    """
 
     rate: int
     burst: int
@@ -25,15 +28,15 @@ class Bucket:
 
 @dataclass(slots=True)
 class LimitWatch:
-    """Over all executions. Raises Violation."""
+    """Checks every lease. Raises Violation."""
 
-    # By what they count for.
+    # The number of leased executions for each limit slot: a queue, handler, tenant or concurrency key.
     leased: Counter[int] = field(default_factory=Counter)
     _slots: dict[int, tuple[int, ...]] = field(default_factory=dict)
     _buckets: dict[int, Bucket] = field(default_factory=dict)
 
     def changed(self, context: ApplyContext, execution: int, value: bytes) -> None:
-        """The execution's row is about to be written."""
+        """Checks an execution's row that is about to be written."""
         is_leased = value[rows.EXECUTION_STATUS] in _LEASED
         if is_leased == (execution in self._slots):
             return
@@ -66,7 +69,7 @@ class LimitWatch:
         bucket = self._buckets.get(slot)
         full = limit.burst * 1_000_000
         if bucket is None or (bucket.rate, bucket.burst) != (limit.rate, limit.burst):
-            # How much of it was used under the limit before is not held against it.
+            # A changed limit starts with a full bucket, so usage under the old limit does not count.
             bucket = self._buckets[slot] = Bucket(limit.rate, limit.burst, full, now_ms)
         bucket.level = min(full, bucket.level + bucket.rate * (now_ms - bucket.at_ms)) - 1_000_000
         bucket.at_ms = now_ms

@@ -10,7 +10,8 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.replica import Replica
 from tests.sim.world.timeline import Violation
 
-# TCP repeats nothing, but Raft must not depend on that. Every vote arrives twice, and so does one entry in so many.
+# TCP never duplicates messages, but Raft must not depend on that. Every vote is delivered twice, and so is about one
+# append in this many.
 REPEAT_EVERY = 50
 
 
@@ -25,7 +26,7 @@ class Known(NamedTuple):
 
 
 def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
-    """`take` hands the message to the replica. Raises Violation."""
+    """Delivers the message by calling `take`, and checks its effect on the replica. Raises Violation."""
     node, term, commit_index, was_leader = replica.node_id, replica.term, replica.commit_index, replica.is_leader
     known = _known_of(replica, source)
     take()
@@ -33,7 +34,9 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
         return
     body = message.WhichOneof("body")
     if body in ("append_reply", "vote_reply") and message.term > replica.term and source in replica.membership.members:
-        raise Violation(f"node {node} stays in term {replica.term}, though node {source} answers in {message.term}")
+        raise Violation(
+            f"node {node} stays in term {replica.term}, though node {source} responds in term {message.term}"
+        )
     match body:
         case "vote_reply":
             take()
@@ -53,9 +56,9 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
 
 
 def check_refusal(replica: Replica, reply: peer_pb2.AppendReply) -> None:
-    """A follower whose log conflicts must name a place where the logs surely agree."""
+    """Checks that a follower whose log conflicts hints at an index where the logs certainly agree."""
     if reply.prev_index <= reply.last_index and reply.hint_index > replica.commit_index:
-        raise Violation(f"node {replica.node_id} leads the leader back entry by entry, to {reply.hint_index}")
+        raise Violation(f"node {replica.node_id} makes the leader back up entry by entry, to {reply.hint_index}")
 
 
 def _check_response(leader: Replica, source: int, message: peer_pb2.PeerMessage, before: Known) -> None:
@@ -63,18 +66,18 @@ def _check_response(leader: Replica, source: int, message: peer_pb2.PeerMessage,
     reply, after = message.append_reply, _known_of(leader, source)
     assert after is not None
     if after.acked_round > leader._replication.round:
-        raise Violation(f"{who} takes a read round for answered that has not begun")
+        raise Violation(f"{who} counts a confirmation of a read round that has not begun")
     is_asking = reply.recovery == peer_pb2.RECOVERY_STAGE_ASKING
     if is_asking and any(after.last_contact_s > progress.responded_s for progress in leader._progress.values()):
-        raise Violation(f"{who} stays in office by node {source}, which does not know the term")
+        raise Violation(f"{who} remains leader through node {source}, which does not know the term")
     if message.term < leader.term:
         if after != before:
-            raise Violation(f"{who} takes node {source}'s answer of term {message.term}")
+            raise Violation(f"{who} accepts node {source}'s response of term {message.term}")
     elif not reply.success and leader.keeps_up(source, float("-inf")) and not reply.needs_snapshot:
         if after.match > reply.last_index:
             raise Violation(f"{who} counts node {source} for lost entries after {reply.last_index}")
         if before.awaits_probe and not after.awaits_probe and (before.match, before.next) == (after.match, after.next):
-            raise Violation(f"{who} repeats its probe of node {source} while the first is under way")
+            raise Violation(f"{who} repeats its probe of node {source} while the first is in flight")
 
 
 def _check_changes(leader: Replica) -> None:

@@ -1,4 +1,4 @@
-"""Checks lists: searches against a plain reading of every row, and pages that come from different nodes."""
+"""Checks the list APIs: searches against a full scan of the rows, and pagination across different nodes."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -22,7 +22,9 @@ _STATES: Any = execution_pb2.ExecutionState.values()[1:]
 
 
 async def page_through(call: Callable[[str, Message], Awaitable[Any]], rng: random.Random) -> None:
-    """Executions that are listed before and after a search in small pages are in that search, once and in order."""
+    """Checks that a paged search returns, once and in order, the executions that were listed both before
+    and after it.
+    """
 
     async def listed(page_size: int, pages: int) -> list[int]:
         request = execution_pb2.ListExecutionsRequest(filter={}, page_size=page_size, read={"linearizable": True})
@@ -42,12 +44,12 @@ async def page_through(call: Callable[[str, Message], Awaitable[Any]], rng: rand
 
 
 def check_searches(view: View, rng: random.Random, filters: int = 1) -> None:
-    """Raises Violation."""
+    """Compares the execution index and random searches with a full scan. Raises Violation."""
     try:
         check_index(view)
     except AssertionError as error:
         raise Violation(str(error)) from error
-    stored = {keys.unpack_id(key): (rows.ExecutionRow.unpack(row), row) for key, row in ExecutionReader(view).walk()}
+    stored = {keys.unpack_id(key): (rows.ExecutionRow.unpack(row), row) for key, row in ExecutionReader(view).scan()}
     for _ in range(filters if stored else 0):
         _check_executions(view, stored, rng)
     _check_jobs(view, rng)

@@ -1,4 +1,7 @@
-"""Sees every entry that any node applies and every step that any node makes, and checks what must always hold."""
+"""The global observer of a simulation.
+
+It sees every applied entry, Raft message and step of every node, and checks the safety invariants.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterable, Sequence
@@ -34,7 +37,7 @@ from tests.sim.world.timeline import Timeline, Violation
 
 _OVER = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
-# Status before and after one command: the table's edges, and the paths that one message may take at once.
+# The status changes that one command may make: the transition table, and some shortcuts across two transitions.
 _ALLOWED = {(int(before), int(after)) for (before, _), after in EXECUTION_TRANSITIONS.items()} | {
     (int(ExecutionState.LEASED), int(ExecutionState.SUCCEEDED)),
     (int(ExecutionState.LEASED), int(ExecutionState.FAILED)),
@@ -42,32 +45,32 @@ _ALLOWED = {(int(before), int(after)) for (before, _), after in EXECUTION_TRANSI
     (int(ExecutionState.LEASED), int(ExecutionState.DEAD_LETTER)),
     (int(ExecutionState.RUNNING), int(ExecutionState.DEAD_LETTER)),
 }
-# Entries below the newest applied that a new leader's log is compared with.
+# How many of the newest committed entries a new leader's log is compared with.
 LOOK_BACK = 1_000
-# While a leader finds out where the logs agree, the answer to a heartbeat may make it send its probe once more.
+# While a leader searches for the point where the logs agree, a heartbeat response may make it repeat its probe.
 MOST_REPEATS = 2
-# How far the replicated clock may be ahead of the truth: what a clock may be off and lead, and a little drift.
+# How far the replicated clock may be ahead of true time: the clock error that a leader may have, plus some drift.
 AHEAD_MS = 3_000
 
 
 class Node(Protocol):
-    """What is asked of a node."""
+    """The part of SimNode that the witness needs."""
 
     number: int
-    # Index and term of the last entries on its earlier disks. Their confirmations may still be on the way.
+    # The index and term of the last entries on the node's lost disks. Their acknowledgements may still be in flight.
     lost_terms: set[tuple[int, int]]
 
     @property
     def replica(self) -> Replica: ...
 
     def term_on_disk(self, index: int) -> int | None:
-        """The term of the entry that its disk really holds there; 0 when it was compacted away."""
+        """Returns the term of the entry on the node's disk: 0 if it was compacted, or None if it is missing."""
         ...
 
 
 @dataclass(slots=True)
 class Seen:
-    """What a node was last seen at; after its death, what its disk must remember."""
+    """A node's last observed position. After a crash, this is the position that its disk must have kept."""
 
     term: int = 0
     commit_index: int = 0
@@ -77,13 +80,13 @@ class Seen:
 
 @dataclass(slots=True)
 class Counts:
-    """For people: how much a simulation has seen."""
+    """Event counts for the seed's summary line."""
 
     entries: int = 0
     elections: int = 0
     snapshots: int = 0
     lost_entries: int = 0
-    # Executions that were fired ahead of older ones.
+    # Executions that were fired ahead of an older backlog.
     ahead: int = 0
     by_kind: dict[str, int] = field(default_factory=dict)
 
@@ -92,13 +95,13 @@ class Counts:
 
 
 class Witness:
-    """One per simulation. Raises Violation."""
+    """Checks the safety invariants across all nodes of one simulation. Raises Violation."""
 
     def __init__(self, timeline: Timeline) -> None:
         self._timeline = timeline
         self.nodes: Sequence[Node] = ()
         self.counts = Counts()
-        # Sees each entry once, with the machine that applied it first.
+        # Called once for each entry, with the machine that applied it first.
         self.on_new_entry: Callable[[Machine, bytes], None] = lambda _machine, _entry: None
         self.archive = Archive()
         self.audit = AuditWatch()
@@ -110,32 +113,33 @@ class Witness:
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
         self.cluster_ms = 0
-        # How far all clocks may be ahead together. Only then may the replicated clock be rewound.
+        # How far all clocks may be ahead together. The replicated clock may be rewound only if this is not 0.
         self.all_ahead_ms = 0
         self.applied_index = 0
-        # By index: term and content; the state's digest after it.
+        # By index: the entry's term and content hash, and the state's digest after the entry.
         self.entries: dict[int, tuple[int, bytes]] = {}
         self._digests: dict[int, bytes] = {}
         self._leaders: dict[int, int] = {}
         # By term: the term and index of the leader's last entry before its election.
         self._elected_with: dict[int, tuple[int, int]] = {}
-        # By node and number of a question for a read index: the index that was confirmed when it was last asked.
+        # By node and read request id: the index that was confirmed when the request was last sent.
         self._asked_at: dict[tuple[int, int], int] = {}
         # How far each term's leader has committed.
         self._committed_in: dict[int, int] = {}
         self._seen: dict[int, Seen] = {}
-        # (voter, term) -> for whom; (node, term) -> who would vote for it.
+        # The candidate of each (voter, term), and the nodes that granted a pre-vote to each (candidate, term).
         self._votes: dict[tuple[int, int], int] = {}
         self._pre_votes: dict[tuple[int, int], set[int]] = {}
         # The newest fencing token of each execution.
         self._tokens: dict[bytes, int] = {}
-        # (from, to, term) -> since the last refusal or loss: the highest entry sent, how often one was sent again.
+        # By (from, to, term): the highest index sent and the number of resends, since the last rejection or
+        # reconnection.
         self._sent: dict[tuple[int, int, int], tuple[int, int]] = {}
 
-    # --- lives of nodes -------------------------------------------------------------------------------------------
+    # --- node lifecycle ---------------------------------------------------------------------------------------------
 
     def node_started(self, node: int, *, term: int, applied_index: int) -> None:
-        """A node has opened its files."""
+        """Checks that a starting node has kept its durable term and applied index."""
         before = self._seen.get(node)
         if before is not None and applied_index < before.applied_index:
             raise Violation(f"node {node} came back at {applied_index}, its disk had {before.applied_index}")
@@ -144,11 +148,11 @@ class Witness:
         self._seen[node] = Seen(term=term, applied_index=applied_index)
 
     def node_stopped(self, node: int, *, durable_term: int, durable_index: int) -> None:
-        """A process is gone; from these on its disk must remember."""
+        """Records the term and index that a stopped node's disk must keep."""
         self._seen[node] = Seen(term=durable_term, applied_index=durable_index)
 
     def emptied(self, node: int) -> None:
-        """A node has lost its disk: it may know nothing, and vote once more."""
+        """Records that a node has lost its disk. It may then have forgotten everything, including its votes."""
         self._seen.pop(node, None)
         for vote in [vote for vote in self._votes if vote[0] == node]:
             del self._votes[vote]
@@ -156,7 +160,7 @@ class Witness:
     # --- entries ----------------------------------------------------------------------------------------------------
 
     def applied(self, node: int, machine: Machine, index: int, term: int, entry: bytes, effects: Effects) -> None:
-        """A node has applied an entry."""
+        """Checks an entry that a node has just applied."""
         content = hashlib.blake2b(entry, digest_size=8).digest()
         if self.entries.setdefault(index, (term, content)) != (term, content):
             raise Violation(f"node {node} applied another entry {index} than the others")
@@ -179,13 +183,13 @@ class Witness:
             self.counts.add(f"lease ended {ended.reason}")
 
     def has_state_at(self, index: int, digest: bytes) -> bool:
-        """Whether `digest` is what the state must be at `index`."""
+        """Whether `digest` agrees with the digest that other nodes had at `index`."""
         return self._digests.get(index) in (None, digest)
 
     # --- every step -------------------------------------------------------------------------------------------------
 
     def stepped(self, at: Node, engine: Engine) -> None:
-        """A node has made a step."""
+        """Checks a node after each round of its engine."""
         node, replica, machine = at.number, engine.replica, engine.machine
         seen = self._seen[node]
         term, commit_index, applied_index = replica.term, replica.commit_index, machine.applied_index
@@ -198,7 +202,9 @@ class Witness:
         if applied_index > seen.applied_index and not self.has_state_at(applied_index, machine.digest):
             raise Violation(f"node {node} has another state at {applied_index} than the others")
         if commit_index > replica.last_log_index:
-            raise Violation(f"node {node} takes {commit_index} for committed, its log ends at {replica.last_log_index}")
+            raise Violation(
+                f"node {node} has commit index {commit_index}, but its log ends at {replica.last_log_index}"
+            )
         is_leader = replica.is_leader
         if is_leader and (not seen.was_leader or term != seen.term):
             self._elected(node, replica)
@@ -215,13 +221,13 @@ class Witness:
         self._elected_with[term] = (log.term_at(before) or 0, before)
         self.counts.elections += 1
         self._timeline.note("leads", node, term)
-        # Whoever votes alone asks nobody.
+        # A sole voter sends no vote request, so its vote is recorded here.
         self._vote(node, term, log.vote)
         voters = {voter for (voter, of), candidate in self._votes.items() if of == term and candidate == node}
         if len(voters & replica.membership.voters) < replica.membership.quorum:
             raise Violation(f"node {node} leads term {term} with the votes of {sorted(voters)}")
-        # What a later leader has committed meanwhile need not be there: this one may have been stopped for a while
-        # between the last vote for it and now.
+        # The log may lack entries that a later leader has committed, since this node may have been paused between
+        # receiving its last vote and this step.
         committed = max((index for earlier, index in self._committed_in.items() if earlier < term), default=0)
         if log.last_index < committed:
             raise Violation(f"leader {node} of term {term} lacks committed entry {committed}")
@@ -231,7 +237,7 @@ class Witness:
                 raise Violation(f"leader {node} of term {term} has another entry {index} than was committed")
 
     def _committed(self, replica: Replica, index: int) -> None:
-        """A leader says that an entry is committed: a majority's disks must have it, whatever the nodes believe."""
+        """Checks that an entry which a leader commits really is on a majority's disks."""
         node, term, membership = replica.node_id, replica.term, replica.membership
         for later, end in self._elected_with.items():
             if later > term and end < (term, index):
@@ -241,10 +247,10 @@ class Witness:
             one.number for one in voters if one.term_on_disk(index) in (0, term) or (index, term) in one.lost_terms
         ]
         if len(holders) < membership.quorum:
-            raise Violation(f"leader {node} of term {term} takes {index} for committed: on the disks of {holders}")
+            raise Violation(f"leader {node} of term {term} commits {index}, which is only on the disks of {holders}")
 
     def check_logs(self, replicas: Iterable[Replica]) -> None:
-        """Where two logs have an entry of one index and term, they have the same one; checked over their ends."""
+        """Checks log matching over the newest entries: two entries with the same index and term must be equal."""
         found: dict[tuple[int, int], tuple[int, int]] = {}
         for replica in replicas:
             log = replica._log
@@ -257,7 +263,7 @@ class Witness:
     # --- messages ---------------------------------------------------------------------------------------------------
 
     def sent(self, source: int, to: int, message: peer_pb2.PeerMessage) -> None:
-        """A message leaves: entries that were sent and not refused must not be sent all the time."""
+        """Checks an outgoing message. It records votes and read requests, and detects endless resending of entries."""
         body, term = message.WhichOneof("body"), message.term
         if body == "vote_request" and not message.vote_request.pre_vote:
             self._vote(source, term, source)
@@ -275,40 +281,40 @@ class Witness:
             highest, again = self._sent.get(way, (0, 0))
             again += first <= highest
             if again > MOST_REPEATS:
-                raise Violation(f"leader {source} sends entries to node {to} again and again, nothing being lost")
+                raise Violation(f"leader {source} sends entries to node {to} repeatedly, though none was lost")
             self._sent[way] = max(last, highest), again
 
     def taken(self, source: int, to: int, message: peer_pb2.PeerMessage) -> None:
-        """A message has arrived."""
+        """Checks an incoming message before the replica handles it."""
         body = message.WhichOneof("body")
         if body == "vote_reply" and message.vote_reply.granted and message.vote_reply.pre_vote:
             self._pre_votes.setdefault((to, message.vote_reply.for_term), set()).add(source)
         elif body == "read_reply" and 0 < message.read_reply.index < self._asked_at.get((to, message.read_reply.id), 0):
-            raise Violation(f"a stale read: node {to} gets an index from before its question, from node {source}")
+            raise Violation(f"a stale read: node {to} gets an index from before its request, from node {source}")
         elif body == "snapshot_reply" or (body == "append_reply" and not message.append_reply.success):
             self._sent.pop((to, source, message.term), None)
 
     def _vote(self, voter: int, term: int, candidate: int) -> None:
-        """A vote leaves, or a node asks for votes, which is one for itself."""
+        """Records a vote, and checks that it is the voter's only vote in the term. A candidate votes for itself."""
         before = self._votes.setdefault((voter, term), candidate)
         if before != candidate:
             raise Violation(f"node {voter} votes in term {term} for {candidate}, after it voted for {before}")
 
     def _check_pre_votes(self, node: int, request: peer_pb2.VoteRequest) -> None:
-        """Who raises the term may depose a leader: a majority must have said that it has none."""
+        """Checks that a majority granted pre-votes before a node raises the term, which may depose a leader."""
         asked = self._pre_votes.get((node, request.for_term), set())
         if not request.transfer and 1 + len(asked) < self.nodes[node - 1].replica.membership.quorum:
-            raise Violation(f"node {node} begins term {request.for_term}, wanted by {sorted(asked)} alone")
+            raise Violation(f"node {node} begins term {request.for_term}, with pre-votes only from {sorted(asked)}")
 
     def reconnected(self, source: int, to: int) -> None:
-        """What was on its way between the two, or an answer to it, may be lost."""
+        """Allows resends between two nodes, because messages in flight between them may have been lost."""
         for way in [way for way in self._sent if way[:2] in ((source, to), (to, source))]:
             del self._sent[way]
 
     # --- rows -------------------------------------------------------------------------------------------------------
 
     def executions_written(self, machine: "SimMachine", segments: Sequence[Group]) -> None:
-        """Executions are about to be written by the first node that applies an entry."""
+        """Checks executions that are about to be written by the first node that applies an entry."""
         now_ms = machine._context.now_ms
         numbers = groups.numbers(segments)
         before = dict(machine._context.executions.get_many(numbers))
@@ -340,7 +346,7 @@ class Witness:
 
 
 class SimMachine(Machine):
-    """A node's state machine, watched."""
+    """The real state machine, instrumented to report its commands and writes to the witness."""
 
     def __init__(self, store: Store, *, node_id: int, witness: Witness, disk: Disk) -> None:
         self._witness = witness
@@ -399,7 +405,7 @@ class SimMachine(Machine):
 
 
 def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None:
-    """Shows the witness what is written, when no other node has written it before."""
+    """Patches the writer to report writes to the witness, if this node is the first to apply the entry."""
     put, put_many = writer.put, writer.put_many
 
     def is_first() -> bool:
@@ -431,7 +437,7 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
 
 
 def _watch_executions(machine: SimMachine, witness: Witness) -> None:
-    """Like `_watch_writes`, for the object that writes executions. Each level has its own."""
+    """Like `_watch_writes`, for the execution table. A rise of the cluster's level replaces that table's object."""
     executions = machine._context.executions
     put_groups, delete = executions.put_groups, executions.delete
 
@@ -449,7 +455,7 @@ def _watch_executions(machine: SimMachine, witness: Witness) -> None:
 
 
 def _show_removal(machine: SimMachine, witness: Witness, table: object, numbers: list[bytes]) -> None:
-    """Shows the archive what is about to be removed, when no other node has removed it before."""
+    """Reports an imminent removal to the archive, if this node is the first to apply the entry."""
     context, tables = machine._context, machine._context.tables
     if machine.applied_index < witness.applied_index:
         return
@@ -460,7 +466,7 @@ def _show_removal(machine: SimMachine, witness: Witness, table: object, numbers:
 
 
 def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> None:
-    for name in ("delete_many", "delete_neighbours"):
+    for name in ("delete_many", "delete_adjacent"):
         original = getattr(writer, name)
 
         def watched(to: object, numbers: list[bytes], original: Callable[..., None] = original) -> None:
@@ -471,7 +477,7 @@ def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> No
 
 
 def _watch_ticks(machine: SimMachine, witness: Witness) -> None:
-    """Shows the history which tick tables schedules are given, when no other node has given them before."""
+    """Reports new tick tables to the history, if this node is the first to apply the entry."""
     ticks, history = machine._context.ticks, witness.history
     replace, replace_after = ticks.replace, ticks.replace_after
 

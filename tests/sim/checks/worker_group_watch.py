@@ -1,4 +1,7 @@
-"""Checks that workers get only their own handlers and namespace, and that a job that kills them dies alone, soon."""
+"""Checks that workers lease only their own handlers and namespace, and that poison jobs are isolated.
+
+An execution that kills its workers must become a dead letter within six crashes, and only after it ran alone.
+"""
 
 from collections import Counter, defaultdict
 
@@ -14,21 +17,21 @@ MOST_CRASHES = 6
 
 
 class WorkerGroupWatch:
-    """Follows every lease with books of its own. Raises Violation."""
+    """Tracks every lease independently of the state machine. Raises Violation."""
 
     def __init__(self) -> None:
-        # Executions that were given up for killing workers.
+        # The number of executions that became dead letters for killing workers.
         self.culprits = 0
-        # Leases to workers that are kept to a namespace.
+        # The number of leases to workers that are restricted to a namespace.
         self.confined = 0
         self._leased: defaultdict[int, set[int]] = defaultdict(set)
-        # Executions that have had company under their present lease.
+        # The executions that have shared their worker with another execution during their current lease.
         self._accompanied: set[int] = set()
-        # Sessions that expired under each execution since a worker last answered for it.
+        # By execution: the sessions that expired while leasing it, since a worker last reported on it.
         self._crashes: Counter[int] = Counter()
 
     def changed(self, context: ApplyContext, execution: int, old: bytes, new: bytes) -> None:
-        """The execution's row is about to change."""
+        """Checks an execution's row that is about to change from `old` to `new`."""
         before, after = rows.ExecutionRow.unpack(old), rows.ExecutionRow.unpack(new)
         if (before.status in _LEASED) == (after.status in _LEASED):
             return
@@ -52,7 +55,7 @@ class WorkerGroupWatch:
         settings = context.catalog.profile(profile).message
         if settings.handler not in context.worker_groups.handlers_of(session):
             raise Violation(f"execution {execution} was leased to a worker without the handler {settings.handler}")
-        # The worker's name tells its token's namespace, whatever the state has made of the token.
+        # The worker's name contains its token's namespace, so this check does not rely on the stored grant.
         if namespace := context.sessions[session].worker.partition("@")[2]:
             self.confined += 1
             if namespace != settings.namespace:
@@ -62,5 +65,5 @@ class WorkerGroupWatch:
         self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms
         if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES:
             if execution in self._accompanied:
-                raise Violation(f"execution {execution} was given up for a crash that another may have caused")
+                raise Violation(f"execution {execution} became a dead letter for a crash that another may have caused")
             self.culprits += 1

@@ -1,1 +1,1 @@
-"""The faults of a simulation, and their order."""
+"""The faults that a simulation injects, and their timing."""

@@ -1,5 +1,4 @@
-"""Backlogs of one tenant, as large for a simulated cluster as a million executions are for a real one: all that says
-what is large is smaller."""
+"""Scales down the product's backlog thresholds, so that 20 executions of one tenant behave like a million."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -9,13 +8,13 @@ from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
 from raftsched.state.rules.firing import fire_order
 from raftsched.state.scheduler import lanes, mixed_lanes, ready
 
-# Whose jobs come in bursts, under a limit of one at a time.
+# The tenant whose jobs come in bursts, under a concurrency limit of one.
 TENANT = "c"
-# So much has to be done in time once nothing is wrong any more.
+# The bursts are limited, so that all work can finish in time after the faults end.
 MOST_BURSTS = 8
 BURST_EVERY_S = 3.0
 BURST = (20, 30)
-# Of others, due with a burst or soon after.
+# The number of other tenants' jobs that are due with a burst or soon after it.
 OTHERS = (4, 10)
 
 _SMALL = (
@@ -34,7 +33,7 @@ _SMALL = (
 
 @contextmanager
 def small_backlogs() -> Iterator[None]:
-    """A few rows are as many as otherwise thousands."""
+    """Patches the thresholds, so that a few rows count as a backlog."""
     with ExitStack() as stack:
         for module, name, value in _SMALL:
             stack.enter_context(mock.patch.object(module, name, value))
@@ -42,6 +41,6 @@ def small_backlogs() -> Iterator[None]:
 
 
 def small_sweeps() -> AbstractContextManager[object]:
-    """Sweeps follow each other at once, in small steps."""
-    waits = {"LOOKING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_LOOK_S": 0.0}
+    """Makes the sweeps of unused interned rows run back to back, in small steps."""
+    waits = {"SCANNING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_FRUITLESS_STEP_S": 0.0}
     return mock.patch.multiple(sweep_loop, LIMIT=60, **waits)

@@ -1,6 +1,7 @@
-"""All clocks are ahead for a while and are then corrected, each node at its own moment, amid the other faults.
+"""Sets all clocks ahead for a while, and then corrects them one node at a time, during the other faults.
 
-The ledger's accounts assume a clock that never falls, so such a run is judged by the stored rows.
+The correction rewinds the replicated clock. The usual accounting assumes a monotonic clock, so these runs are checked
+from the stored rows alone.
 """
 
 import random
@@ -23,7 +24,7 @@ from tests.sim.checks.witness import Witness
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# With the shortest, a run reaches the ticks that it has had ahead of time.
+# With the smallest offset, a run lasts long enough to reach the ticks that it has already run early.
 AHEAD_MS = (50_000, 50_000, 5 * MINUTE_MS, HOUR_MS, YEAR_MS)
 # No backoff, session or jitter of a simulation is longer.
 _LONGEST_SPAN_MS = MINUTE_MS
@@ -38,6 +39,8 @@ _OWN = {"made-by": "corrections"}
 
 
 class Corrections:
+    """Sets the nodes' clocks `ahead_ms` ahead and back again, and checks the final state."""
+
     def __init__(
         self, nodes: Sequence[SimNode], timeline: Timeline, witness: Witness, ledger: Ledger, ahead_ms: int
     ) -> None:
@@ -50,7 +53,10 @@ class Corrections:
         witness.on_new_entry = self._applied
 
     def plan(self, rng: random.Random, fault_s: float) -> None:
-        """A year's error is there from the start, since catching up with it would be all that the run does."""
+        """Schedules the clock changes.
+
+        An offset of a year applies from the start, because catching up after such a jump would take the whole run.
+        """
         jumps = self._ahead_ms < YEAR_MS and rng.random() < 0.7
         wrong_s, right_s = rng.uniform(0.1, 0.3) * fault_s, rng.uniform(0.4, 0.55) * fault_s
         for at_s in (wrong_s - 1, right_s - 5, right_s + 15):
@@ -61,7 +67,7 @@ class Corrections:
                 self._timeline.after(int((at_s + rng.uniform(0, 4)) * SECOND_US), partial(self._set, node, offset_ms))
 
     def _add_series(self, rng: random.Random) -> None:
-        """Adds a few jobs that tick often, of which clients make too few."""
+        """Adds two jobs that tick often, because the clients create too few of them."""
         jobs = [
             job_pb2.Job(
                 handler="quick",
@@ -86,11 +92,14 @@ class Corrections:
         if machine.rewind.epoch > self._epoch:
             self._epoch = machine.rewind.epoch
             self._witness.limits.rewound(machine.rewind.by_ms)
-            # Workers have noted the keys' expiries by the wrong clock.
+            # Workers have recorded the expiry times of dedup keys by the wrong clock.
             self._ledger.keys.done.clear()
 
     def check(self, view: StateView) -> str:
-        """Raises Violation if a tick ran twice or was lost, or if anything still waits for the wrong time."""
+        """Raises Violation if a tick ran twice or was lost, or if a timer still uses the wrong time.
+
+        Returns a summary.
+        """
         now_ms, rewind = view.machine.now_ms, view.machine.rewind
         if rewind.phase or now_ms > self._timeline.true_ms + _LONGEST_SPAN_MS:
             raise Violation(f"the replicated clock has not followed the correction: {rewind}")
@@ -126,7 +135,7 @@ class Corrections:
 
 
 def _passed_ticks(view: StateView, job: int, job_row: rows.JobRow) -> Sequence[int]:
-    """The ticks between the rewind and the one that the job waits for."""
+    """Returns the ticks between the rewind and the job's next tick."""
     context = view.machine._context
     schedule = context.catalog.schedule(keys.pack_small_id(job_row.schedule)).message
     since = context.writer.get(context.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_SCHEDULED_SINCE))
@@ -139,7 +148,7 @@ def _passed_ticks(view: StateView, job: int, job_row: rows.JobRow) -> Sequence[i
     if schedule.every_ms:
         has_ticked = any(row.job == job and not row.cause for row in view.executions().values())
         if job_row.labels != _OWN and (since or not has_ticked):
-            # Its client may have named a start by the wrong time, which stays.
+            # The client may have chosen the start by the wrong clock, and a rewind does not move an explicit start.
             return ()
         # An interval may start a little after its registration.
         after_ms = max(context.rewind.to_ms, began_ms + 15_000)

@@ -1,4 +1,4 @@
-"""The faults of the network. Each method begins one, plans its end, and returns whether it could."""
+"""Network faults. Each fault method starts one fault, schedules its end, and returns whether it could start it."""
 
 import random
 from collections.abc import Callable, Iterable
@@ -13,6 +13,8 @@ Later = Callable[[tuple[float, float], Callable[[], None]], None]
 
 
 class NetworkFaults:
+    """Injects partitions, resets, latency and stalls into the simulated network."""
+
     def __init__(
         self,
         timeline: Timeline,
@@ -24,7 +26,7 @@ class NetworkFaults:
         leader: Callable[[], SimNode | None],
         later: Later,
     ) -> None:
-        """`everyone` has the workers and clients too. `later` calls nothing once the faults are over."""
+        """`everyone` lists the addresses of nodes, workers and clients. `later` schedules the end of a fault."""
         self._timeline, self._network, self._rng, self._nodes = timeline, network, rng, nodes
         self._everyone, self._leader, self._later = everyone, leader, later
         self._stalled: list[Connection] = []
@@ -40,27 +42,27 @@ class NetworkFaults:
         self._timeline.note("cuts", 0, sorted(directions) if len(directions) < 9 else len(directions))
         self._network.cut(directions)
         if self._rng.random() < 0.3:
-            # A firewall that rejects packets tells both ends at once.
+            # A firewall that rejects packets resets both ends at once.
             for a, b in directions:
                 self._network.reset_between(a, b)
         self._later(seconds, lambda: self._heal(directions))
         return True
 
     def _heal(self, directions: list[tuple[int, int]]) -> None:
-        self._timeline.note("mends", 0, len(directions))
+        self._timeline.note("heals", 0, len(directions))
         self._network.heal(directions)
 
     def _between(self, side: set[int], others: set[int]) -> list[tuple[int, int]]:
         return [(a, b) for a, b in permutations(sorted(side | others), 2) if (a in side) != (b in side)]
 
     def split(self) -> bool:
-        """Halves; workers and clients fall to either side."""
+        """Partitions nodes, workers and clients into two random sides."""
         everyone = self._everyone
         side = {party for party in everyone if self._rng.random() < 0.5}
         return self.cut_for((1.0, 40.0), self._between(side, set(everyone) - side))
 
     def split_nodes(self, node: SimNode) -> bool:
-        """Leaves that node with just enough others for a majority."""
+        """Partitions the nodes, leaving `node` with a bare majority."""
         others = [other.number for other in self._nodes if other is not node]
         side = {node.number, *self._rng.sample(others, len(others) // 2)}
         return self.cut_for((1.0, 20.0), self._between(side, set(others) - side))
@@ -73,7 +75,7 @@ class NetworkFaults:
         return node is not None and self._isolate_node(node)
 
     def _isolate_node(self, node: SimNode) -> bool:
-        """From the other nodes; workers and clients still reach it."""
+        """Cuts a node off from the other nodes. Workers and clients still reach it."""
         others = {other.number for other in self._nodes if other is not node}
         return self.cut_for((1.0, 40.0), self._between({node.number}, others))
 
@@ -82,7 +84,7 @@ class NetworkFaults:
         return self.cut_for((0.5, 30.0), [(a.number, b.number)])
 
     def ring(self) -> bool:
-        """Every node reaches a majority, and no two the same one."""
+        """Partitions the nodes into a ring, in which each node reaches a different majority."""
         numbers = [node.number for node in self._nodes]
         self._rng.shuffle(numbers)
         count, reach = len(numbers), max(1, len(numbers) // 4)
@@ -120,7 +122,7 @@ class NetworkFaults:
         return True
 
     def delay(self) -> bool:
-        """Holds some connections between nodes up, each for its own time. Terms may pass meanwhile."""
+        """Stalls some connections between nodes, each for a random time. Several terms may pass in the meantime."""
         share = self._rng.choice((0.2, 0.5, 1.0))
         numbers = {node.number for node in self._nodes}
         between = [one for one in self._network.connections if numbers.issuperset(one.parties)]
@@ -128,7 +130,7 @@ class NetworkFaults:
         return True
 
     def delay_leader(self) -> bool:
-        """Holds up the leader's messages to one follower, or to all."""
+        """Stalls the leader's messages to one follower, or to all followers."""
         if (node := self._leader()) is not None:
             outgoing = [one for one in self._network.connections_of(node.number) if one.parties[0] == node.number]
             self.stall(self._rng.sample(outgoing, min(len(outgoing), self._rng.choice((1, 1, 4)))), (1.0, 10.0))
@@ -136,14 +138,14 @@ class NetworkFaults:
 
     def stall(self, connections: Iterable[Connection], seconds: tuple[float, float]) -> None:
         for connection in connections:
-            self._timeline.note("holds up", 0, connection.parties)
+            self._timeline.note("stalls", 0, connection.parties)
             connection.stall()
             self._stalled.append(connection)
-            # The end of a burst does not shorten this: the next burst may meet the old messages.
+            # The end of a burst does not end the stall, so the old messages may arrive during the next burst.
             self._timeline.after(int(self._rng.uniform(*seconds) * SECOND_US), partial(self._unstall, connection))
 
     def _unstall(self, connection: Connection) -> None:
         if connection in self._stalled:
-            self._timeline.note("lets go", 0, connection.parties)
+            self._timeline.note("unstalls", 0, connection.parties)
             self._stalled.remove(connection)
             connection.unstall()

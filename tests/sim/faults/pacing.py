@@ -1,7 +1,7 @@
-"""Decides when faults begin and end: one after the other, or in bursts with a rest between them.
+"""Decides when faults start and end: either continuously, or in bursts with a quiet period between them.
 
-Faults that only pile up leave a cluster without a leader for most of the time, and such a cluster does little wrong. A
-burst meets a cluster at work, and often strikes again just as a new leader has taken over.
+Continuous faults leave a cluster without a leader most of the time, and such a cluster exposes few bugs. A burst hits a
+working cluster, and often hits again just after a new leader is elected.
 """
 
 import random
@@ -10,23 +10,26 @@ from collections.abc import Callable
 from tests.sim.world.timeline import SECOND_US, Timeline
 
 BURST_FAULTS = (2, 4)
-# Seconds: between the faults of a burst, from its last fault to its end, for the ends, and for the rest after them.
+# Ranges in seconds: between the faults of a burst, from its last fault to its end, over which its faults end, and of
+# the quiet period.
 APART_S, LASTS_S, ENDS_S, RESTS_S = (0.0, 2.5), (0.3, 2.0), (0.0, 3.0), (2.5, 4.0)
 POLL_S = (0.0, 0.1)
 
 
 class Pacing:
+    """Schedules the starts and ends of faults, until `is_over` is set."""
+
     def __init__(
         self, timeline: Timeline, rng: random.Random, *, begin: Callable[[], None], led_term: Callable[[], int]
     ) -> None:
-        """`begin` begins some fault. `led_term` is the newest leader's term, or 0."""
+        """`begin` starts a random fault. `led_term` returns the newest leader's term, or 0 without a leader."""
         self._timeline, self._rng, self._begin, self._led_term = timeline, rng, begin, led_term
         self.is_over = False
-        # The calls that `later` has planned and not made yet.
+        # The calls that `later` has scheduled and not yet made.
         self._planned: dict[Callable[[], None], None] = {}
 
     def later(self, seconds: tuple[float, float], call: Callable[[], None]) -> None:
-        """Plans a fault's end, which comes sooner if a burst ends. Nothing is called once the faults are over."""
+        """Schedules a fault's end, which comes sooner if a burst ends. Nothing is called once `is_over` is set."""
 
         def due() -> None:
             if due in self._planned:
@@ -60,7 +63,7 @@ class Pacing:
             self._wait(left - 1, term, self._timeline.now_s + self._rng.uniform(*APART_S))
 
     def _wait(self, left: int, term: int, until_s: float) -> None:
-        """A new leader ends the wait early, and an election that is under way makes it a little longer."""
+        """Waits for the next fault of a burst. A new leader ends the wait early, and a running election extends it."""
         led_term = self._led_term()
         if led_term > term or self._timeline.now_s >= until_s + (0.0 if led_term else APART_S[1]):
             self._strike(left)

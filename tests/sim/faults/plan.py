@@ -1,4 +1,4 @@
-"""What goes wrong, when, and for how long: all from the seed."""
+"""Injects the faults of a simulation. The seed decides which fault happens, when, and for how long."""
 
 import random
 from collections.abc import Callable
@@ -14,11 +14,12 @@ from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US, Timeline
 
 HOUR_MS = 3_600_000
-# As far as clocks are off that are kept in time.
+# The largest error of a synchronized clock.
 DRIFT_MS = 200
-# A clock counts as wrong for so long after it was set right: its reports may be held up, and then stay in use.
+# A corrected clock still counts as wrong for this long, because its delayed reports may still be in use.
 CLOCK_REMEMBERED_US = 30 * SECOND_US
-# By group, so that a seed can have some kinds of trouble and not others.
+# The kinds of faults by group, so that a seed can enable only some groups. A kind names a method of NetworkFaults, or
+# with a leading underscore a method of Faults.
 GROUPS: dict[str, tuple[str, ...]] = {
     "crashes": ("crash", "crash_leader", "stop"),
     "power": ("power", "power_all"),
@@ -26,7 +27,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "partitions": ("split", "isolate", "isolate_leader", "one_way", "ring"),
     "connections": ("reset", "refuse", "slow_link"),
     "slowness": ("slow_network", "slow_disk"),
-    "disks": ("full", "install", "empty", "damage", "rot"),
+    "disks": ("full", "install", "empty", "corrupt", "rot"),
     "clocks": ("clock", "drift"),
     "leaders": ("transfer", "step_down"),
     "members": ("remove", "remove_leader", "remove_two", "remove_in_split"),
@@ -49,7 +50,7 @@ class FaultPlan:
 
 
 class Faults:
-    """Begins a fault now and then and ends each after a while; `stop` ends all."""
+    """Starts random faults, and ends each after a while."""
 
     def __init__(
         self,
@@ -88,7 +89,7 @@ class Faults:
             self.pacing.one_by_one(self._plan.every_s)
 
     def stop(self) -> None:
-        """Ends everything that is wrong."""
+        """Ends all faults, and restarts all stopped nodes and workers."""
         self.pacing.is_over = True
         self._links.end_all()
         for node in self._nodes:
@@ -108,7 +109,7 @@ class Faults:
             self._removals.end()
 
     def bring_up(self) -> None:
-        """Starts every node that is down; a harmed one looks at its files first."""
+        """Starts every node that is down. A node with corrupted files is restarted, so that it verifies them."""
         for node in self._nodes:
             if node.was_corrupted and node.is_up:
                 node.crash()
@@ -116,7 +117,7 @@ class Faults:
                 self._start(node)
 
     def _draw_burst(self) -> None:
-        """The faults of a burst are of one group, or of two."""
+        """Chooses one or two groups for the faults of the next burst."""
         groups = self._rng.choices(self._plan.groups, k=self._rng.choice((1, 1, 2)))
         self._kinds = [kind for group in groups for kind in GROUPS[group]]
 
@@ -144,7 +145,7 @@ class Faults:
         return 0 if leader is None else leader.replica.term
 
     def _stopped(self, node: SimNode) -> None:
-        """However it ended, it comes back."""
+        """Schedules the restart of a node that has stopped for any reason."""
         if self.pacing.is_over:
             self._timeline.after(SECOND_US, lambda: self._start(node))
         else:
@@ -157,7 +158,7 @@ class Faults:
         if not node.is_corrupt:
             node.start()
         if not node.is_up and node.is_corrupt:
-            # Once no other node's disk is missing it may be replaced.
+            # The corrupt disk may be replaced only while all other nodes have intact disks.
             if self._may_lose_disk(node):
                 node.empty()
                 node.start()
@@ -165,8 +166,8 @@ class Faults:
                 self._timeline.after(SECOND_US, lambda: self._start(node))
 
     def _may_lose_disk(self, node: SimNode) -> bool:
-        """A minority of the disks may be lost; here one at a time, and not before the last one is full again."""
-        # A node that is being removed is missing already, however well its disk is.
+        """Whether all other nodes have intact disks and have caught up. Only one disk is lost at a time."""
+        # A node that is being removed already counts as lost, even if its disk is intact.
         if any(other is not node for other in self._removals.removed):
             return False
         return all(other.disk_counts for other in self._nodes if other is not node)
@@ -192,7 +193,7 @@ class Faults:
 
         def stop() -> None:
             if node.is_up and node.lives == life:
-                # Who drains never serves again: one that is paused stops once it goes on.
+                # A draining node never serves again, so a paused node stops as soon as it resumes.
                 self._timeline.after(SECOND_US, stop) if node.is_paused else node.stop()
 
         self._timeline.after(self._rng.randint(1, 4) * SECOND_US, stop)
@@ -236,7 +237,7 @@ class Faults:
         return self._freeze_node(self._leader())
 
     def _freeze_node(self, node: SimNode | None) -> bool:
-        """The whole machine stands still, with its monotonic clock. Each peer sends again in its own time."""
+        """Pauses the whole machine, including its monotonic clock. Each peer retransmits after a different delay."""
         if node is None:
             return False
         seconds = self._rng.uniform(0.2, 12.0)
@@ -247,7 +248,7 @@ class Faults:
         return self._pause_node(node, (seconds, seconds))
 
     def _restart_often(self) -> bool:
-        """A node crashes again and again, and is back before the others have missed it."""
+        """Crashes a node repeatedly, and restarts it each time before its peers time out."""
         node = self._any()
 
         def restart(times: int) -> None:
@@ -264,7 +265,7 @@ class Faults:
         return node is not None and node.replica.transfer_leadership(None)
 
     def _transfer_often(self) -> bool:
-        """Terms pass quickly, and a node may lead several of them."""
+        """Transfers leadership repeatedly, so that terms pass quickly and one node may lead several of them."""
         for _ in range(self._rng.randint(2, 5)):
             self._later((0.0, 3.0), self._transfer)
         return self._transfer()
@@ -286,11 +287,11 @@ class Faults:
         return node is not None and self._removals.remove([node])
 
     def _remove_two(self) -> bool:
-        """Asked for at the same time, of different nodes."""
+        """Requests two removals at the same time, each through a random node."""
         return self._removals.remove(self._rng.sample(self._nodes, 2))
 
     def _remove_in_split(self) -> bool:
-        """While the nodes do not all hear of it."""
+        """Removes two nodes during a partition, so that not all nodes learn of it."""
         return self._remove_two() and self._links.split()
 
     # --- disks and clocks -------------------------------------------------------------------------------------------
@@ -335,7 +336,7 @@ class Faults:
         return True
 
     def _empty_in_partition(self) -> bool:
-        """A node is back with an empty disk at once, and reaches only some of the others."""
+        """Restarts a node immediately with an empty disk, in a partition where it reaches only some peers."""
         node = self._any()
         if node is None or not self._may_lose_disk(node):
             return False
@@ -345,7 +346,7 @@ class Faults:
         return self._links.split_nodes(node)
 
     def _corrupt(self) -> bool:
-        """Harms a node's files while it is down; it notices when it starts."""
+        """Crashes a node and corrupts its files. The node detects this when it starts."""
         node = self._any()
         if node is None or not self._may_lose_disk(node):
             return False
@@ -355,7 +356,7 @@ class Faults:
         state = log._state.pack()
         node.crash()
         node.was_corrupted = True
-        self._timeline.note("is damaged", node.number, kind)
+        self._timeline.note("is corrupted", node.number, kind)
         files = {"log": node.directory / "log" / "data.mdb", "state": node.directory / "state" / "data.mdb"}
         if kind == "entry":
             flip_bit(files["log"], record or state, self._rng)
@@ -366,7 +367,7 @@ class Faults:
         return True
 
     def _rot(self) -> bool:
-        """Changes a bit of an old entry on the disk of a node that runs; it notices when it reads it."""
+        """Flips a bit of an old entry on a running node's disk. The node detects this when it reads the entry."""
         node = self._any()
         record = self._some_entry(node) if node is not None else None
         if node is None or record is None or not self._may_lose_disk(node):
@@ -377,7 +378,7 @@ class Faults:
         return True
 
     def _some_entry(self, node: SimNode) -> bytes | None:
-        """The content of an entry that is on the node's disk, large enough to be found there."""
+        """Returns the content of a random durable entry, or None if it is too short to be located in the file."""
         log = node.live.engine.log
         if log.durable_index <= log.base_index:
             return None
@@ -385,9 +386,10 @@ class Faults:
         return command if len(command) > 24 else None
 
     def _clock(self) -> bool:
-        """A node's clock jumps, for a while, perhaps to where another's has: so far that a minority is wrong."""
+        """Makes a node's clock jump for a while, possibly to another wrong clock's offset. A majority stays correct."""
         wrong = [node.clock.offset_ms for node in self._nodes if abs(node.clock.offset_ms) > DRIFT_MS]
-        # Of those that are left, where some are removed, more would be wrong; who is left alone has nobody to ask.
+        # With removals, two wrong clocks could be a majority of the remaining nodes. A sole node has no clock to
+        # compare with.
         at_most = 1 if "members" in self._plan.groups else (len(self._nodes) - 1) // 2
         right = [node for node in self._nodes if abs(node.clock.offset_ms) <= DRIFT_MS]
         lately = [node for node in right if self._timeline.now_us < self._remembered_until_us.get(node.number, 0)]
@@ -407,7 +409,7 @@ class Faults:
         return True
 
     def _drift(self) -> bool:
-        """All clocks are a little wrong."""
+        """Gives each correct clock a small random error."""
         for node in self._nodes:
             if abs(node.clock.offset_ms) <= DRIFT_MS:
                 node.clock.offset_ms = self._rng.randint(-DRIFT_MS, DRIFT_MS)

@@ -1,4 +1,4 @@
-"""Nodes that are removed from the cluster, replaced by new machines, and added again."""
+"""Membership faults: nodes are removed from the cluster, replaced by new machines, and added again."""
 
 import random
 from collections.abc import Callable
@@ -9,7 +9,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline
 
 
 class Removals:
-    """`removed`: nodes that are, or may be, no members now. They are added again."""
+    """Removes and re-adds nodes. `removed` lists the nodes that may not be members now, and must be added again."""
 
     def __init__(
         self,
@@ -28,7 +28,7 @@ class Removals:
         self.removed: list[SimNode] = []
 
     def remove(self, nodes: list[SimNode]) -> bool:
-        """Each is asked for at some node; what was removed gets an empty disk, and is added again later."""
+        """Requests each removal through a random node. A removed node gets an empty disk, and is added again later."""
         asked = self._up()
         if not asked or self.removed or not all(node.has_durably_joined for node in self._nodes):
             return False
@@ -47,14 +47,14 @@ class Removals:
         if error is not None and not is_unknown:
             return
         if node not in self.removed:
-            # When all were asked for again, its removal was still on its way.
+            # The removal was still in flight when `_add_again` found all nodes to be members.
             self.removed.append(node)
             self._timeline.after(2 * SECOND_US, self._add_again)
         if not is_unknown:
             self._timeline.after(self._rng.randint(0, 3 * SECOND_US), lambda: self._replace(node))
 
     def _replace(self, node: SimNode) -> None:
-        """By a new machine of the same number."""
+        """Replaces the node with an empty machine that has the same id."""
         if node not in self.removed:
             return
         if node.is_up:
@@ -62,7 +62,7 @@ class Removals:
         node.empty()
 
     def _add_again(self) -> None:
-        """Asks until every node is a member again."""
+        """Asks the leader repeatedly until every removed node is a voter again."""
         leader = self._leader()
         if leader is not None:
             for node in self.removed:
@@ -79,7 +79,7 @@ class Removals:
         return node.number in leader.replica.membership.voters
 
     def end(self) -> None:
-        """Every node is to be a member, also one whose removal is carried out yet since nobody knows its outcome."""
+        """Makes every node a member again, including a node whose removal with an unknown outcome commits late."""
         self._add_again()
         for seconds in range(2, 16, 2):
             self._timeline.after(seconds * SECOND_US, self._add_missing)

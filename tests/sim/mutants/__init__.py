@@ -1,1 +1,1 @@
-"""Faults that are planted on purpose, to prove that the checks notice them."""
+"""Mutants: bugs that are injected on purpose, to show that the simulator's checks detect them."""

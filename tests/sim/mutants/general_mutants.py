@@ -1,7 +1,7 @@
-"""Known faults, put back on purpose: a simulator that does not notice them would notice nothing.
+"""Defines the Mutant class, and the mutants of the Raft log and of the state machine.
 
-Each names the hazard it stands for, by its number in the list of what stands between pysyncobj and a promise, and the
-kind of trouble in which it shows. `patch` puts it into every node that starts from then on.
+A mutant patches one known bug into the product. It names the rule that it breaks, the violation that must result, and
+the faults under which the bug shows. test_mutants.py runs each mutant until the simulator detects it.
 """
 
 from collections.abc import Callable, Iterator
@@ -33,7 +33,7 @@ from tests.sim.world.core import LOG_TYPES
 
 
 class NeverWaits(RaftLog):
-    """Calls everything durable at once; the disk gets it some time later."""
+    """Reports every write as durable at once, before the disk has it."""
 
     def flush(self) -> int:
         super().flush()
@@ -44,7 +44,7 @@ class NeverWaits(RaftLog):
 
 
 class CountsItselfEarly(RaftLog):
-    """A leader counts itself for entries that its own disk does not have yet."""
+    """Makes a leader count itself towards the quorum for entries that its disk does not have yet."""
 
     @property
     def durable_index(self) -> int:
@@ -52,7 +52,7 @@ class CountsItselfEarly(RaftLog):
 
 
 class ForgetsUncommitted(RaftLog):
-    """Drops at the start what it does not know to be committed."""
+    """Truncates at startup all entries that are not known to be committed."""
 
     def _load(self, verify_bytes: int) -> None:
         super()._load(verify_bytes)
@@ -61,7 +61,7 @@ class ForgetsUncommitted(RaftLog):
 
 
 class AlwaysJoined(RaftLog):
-    """An empty disk counts like any other."""
+    """Lets a node with an empty disk vote like any other node."""
 
     @property
     def joined(self) -> bool:
@@ -69,7 +69,7 @@ class AlwaysJoined(RaftLog):
 
 
 def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogEntry:
-    """An entry as it is on the disk, damaged or not."""
+    """Decodes an entry without verifying its stored checksum."""
     term, command = log_records.term_of(index, record), bytes(record[log_records.HEAD_BYTES :])
     return log_records.LogEntry(term, command, log_records.checksum(index, term, command))
 
@@ -79,19 +79,19 @@ def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogE
 
 def _apply_report_unfenced(
     context: ApplyContext,
-    token: int,  # noqa: ARG001  that is the fault
+    token: int,  # noqa: ARG001  that is the mutation
     places: Any,
     transition: Callable[[int, Any], bool],
     stale: list[int],
 ) -> None:
-    """As settle._settle, for whoever claims to hold the executions."""
+    """Replaces `acknowledge._apply_report`, and accepts a report under any fencing token."""
     for one in groups.segments(context.executions.gather(places.ids)):
         if not transition(one.status, [one]):
             stale += range(one.first, one.end)
 
 
 def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
-    """As apply_cancel_job, without asking the worker that holds an execution."""
+    """Replaces `apply_cancel_job`, and cancels without asking the worker that has leased an execution."""
     at_once = command_pb2.CancelJob(job=command.job)
     while isinstance(result := cancel.apply_cancel_job(context, at_once), CancelNeedsWorker):
         at_once.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
@@ -102,7 +102,7 @@ _take = due.take
 
 
 def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
-    """As due.take, a second too early."""
+    """Replaces `due.take`, and takes jobs one second before they are due."""
     now_ms = context.now_ms
     context.now_ms += 1_000
     try:
@@ -113,7 +113,7 @@ def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
 
 @contextmanager
 def _overlaps() -> Iterator[None]:
-    """Starts each occurrence whatever else of its job is under way."""
+    """Starts each occurrence even if its job has unfinished executions."""
     with (
         mock.patch("raftsched.state.commands.fire._busy_executions", return_value=frozenset()),
         mock.patch("raftsched.state.rules.occurrences.overlap._is_unfinished", return_value=False),
@@ -121,7 +121,7 @@ def _overlaps() -> Iterator[None]:
         yield
 
 
-# --- planting -------------------------------------------------------------------------------------------------------
+# --- the mutants ----------------------------------------------------------------------------------------------------
 
 
 @contextmanager
@@ -135,11 +135,15 @@ def _use_type(types: list[Any], faulty: type) -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """`expected` is in what the simulator says of it: any other violation would prove nothing. `groups` of faults in
-    which it shows, and how much else there is. Seeds from `first_seed` on are tried: one that shows it soon."""
+    """One injected bug, with the simulation settings under which it shows.
+
+    `patch()` returns a context manager that injects the bug. The violation must contain one of the `expected` texts,
+    since any other violation proves nothing. `groups` are the fault groups to enable. The search starts at
+    `first_seed`, which is chosen to detect the bug quickly. The other fields are those of Settings and FaultPlan.
+    """
 
     name: str
-    # The rule that the bug breaks (see docs/consensus.md), or the check that it takes out.
+    # The rule that the mutant breaks (see docs/consensus.md), or the check that it removes.
     broken: str
     patch: Callable[[], AbstractContextManager[Any]]
     expected: str | tuple[str, ...]
@@ -188,7 +192,7 @@ def _log(faulty: type[RaftLog]) -> Callable[[], AbstractContextManager[Any]]:
 _SURVIVE = "votes and entries survive a crash"
 GENERAL_MUTANTS = (
     Mutant(
-        "never waits for the disk", _SURVIVE, _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")
+        "never waits for the disk", _SURVIVE, _log(NeverWaits), "which is only on the disks of", ("power", "slowness")
     ),
     Mutant(
         "no checksums",
@@ -204,11 +208,11 @@ GENERAL_MUTANTS = (
         "counts itself early",
         "a majority commits an entry",
         _log(CountsItselfEarly),
-        "for committed: on the disks of",
+        "which is only on the disks of",
         ("power", "slowness"),
     ),
     Mutant(
-        "forgets what is not committed", _SURVIVE, _log(ForgetsUncommitted), "than was committed", ("power", "crashes")
+        "forgets uncommitted entries", _SURVIVE, _log(ForgetsUncommitted), "than was committed", ("power", "crashes")
     ),
     Mutant(
         "an empty disk votes",
@@ -222,7 +226,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "no fencing",
         "a fencing check removed",
-        lambda: mock.patch.object(acknowledge, "_settle", _apply_report_unfenced),
+        lambda: mock.patch.object(acknowledge, "_apply_report", _apply_report_unfenced),
         "under the made-up token",
         ("workers",),
     ),
@@ -241,15 +245,15 @@ GENERAL_MUTANTS = (
         "forgets request ids",
         "the idempotency key removed",
         lambda: mock.patch.object(idempotency_keys, "find", return_value=None),
-        ("created twice", " repeated: ", "NameTaken", "taken with another content"),
+        ("created twice", " repeated: ", "NameTaken", "accepted with different content"),
         ("crashes",),
         first_seed=6,
     ),
     Mutant(
         "overlaps anyway",
-        "the look at what is unfinished removed",
+        "the check for unfinished executions removed",
         _overlaps,
-        "are under way at once",
+        "are in progress at once",
         ("workers",),
         client_pause_s=(0.1, 0.3),
         fault_s=20.0,
@@ -266,16 +270,16 @@ GENERAL_MUTANTS = (
         fault_s=25.0,
     ),
     Mutant(
-        "removes what is under way",
-        "retention's look at the state removed",
+        "removes unfinished executions",
+        "retention's check of the state removed",
         lambda: mock.patch.object(retention, "is_finished", return_value=True),
         "and was removed",
         (),
         retention=RetentionSettings(age_ms=1_000),
     ),
     Mutant(
-        "removes what is young",
-        "retention's look at the age removed",
+        "removes recent executions",
+        "retention's check of the age removed",
         lambda: mock.patch.object(retention, "_end_ms", return_value=0),
         "and it was removed",
         (),
@@ -283,7 +287,7 @@ GENERAL_MUTANTS = (
     ),
     Mutant(
         "runs with the new payload",
-        "an update that does not keep the payload of what is under way",
+        "an update keeps the payload of unfinished executions",
         lambda: mock.patch.object(update, "_executions_using_job_payload", return_value=[]),
         ("ran with the payload", "and with another before"),
         ("workers",),
@@ -293,8 +297,8 @@ GENERAL_MUTANTS = (
     ),
     Mutant(
         "gives a key away",
-        "the look at whose a key is removed",
-        lambda: mock.patch.object(dedup, "_is_anothers", return_value=False),
+        "the check of a key's owner removed",
+        lambda: mock.patch.object(dedup, "_belongs_to_other_lease", return_value=False),
         "under a lease that is valid, went to",
         (),
         client_pause_s=(0.05, 0.4),
@@ -303,15 +307,15 @@ GENERAL_MUTANTS = (
     ),
     Mutant(
         "forgets results",
-        "what handlers return is not kept",
-        lambda: mock.patch.object(acknowledge, "_keep_results"),
+        "handlers' results are stored",
+        lambda: mock.patch.object(acknowledge, "_store_results"),
         ("has the result",),
         (),
         fault_s=20.0,
     ),
     Mutant(
         "leases beyond limits",
-        "the look at what is leased under a limit removed",
+        "the check of a limit's capacity removed",
         lambda: mock.patch.object(limits.Limits, "capacity", return_value=None),
         "are leased under a limit of",
         (),
@@ -320,7 +324,7 @@ GENERAL_MUTANTS = (
     ),
     Mutant(
         "leases too fast",
-        "the look at a limit's bucket removed",
+        "the check of a limit's token bucket removed",
         lambda: mock.patch.object(limits, "content_at", lambda row, _now_ms: row.burst * limits.EXECUTION),
         "at once, is exceeded",
         (),

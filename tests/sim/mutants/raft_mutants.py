@@ -1,4 +1,4 @@
-"""Each guard around pysyncobj, taken out: the stand-in does what the library would do by itself."""
+"""Mutants of the consensus layer. Most replace one guard in `raft/guards.py` with pysyncobj's unguarded behaviour."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -14,7 +14,7 @@ from raftsched.raft.snapshot_receiver import Incoming
 from raftsched.raft.snapshots import Snapshots
 from tests.sim.mutants.general_mutants import Mutant
 
-# These faults need Raft's traffic, and little other work.
+# These mutants need Raft traffic, but few jobs.
 _LIGHT = {"workers": 1, "client_pause_s": (1.0, 6.0)}
 
 
@@ -32,7 +32,7 @@ _install = Snapshots._install
 def _install_or_pretend(snapshots: Snapshots, leader: int, transfer: int, snapshot: Incoming) -> None:
     try:
         _install(snapshots, leader, transfer, snapshot)
-    except Exception:  # noqa: BLE001  that is the fault
+    except Exception:  # noqa: BLE001  that is the mutation
         snapshots.is_needed = False
         snapshots._log.reset(snapshot.index, snapshot.term)
         snapshots._consensus.read_journal()
@@ -40,7 +40,7 @@ def _install_or_pretend(snapshots: Snapshots, leader: int, transfer: int, snapsh
 
 @contextmanager
 def _changing_at_once() -> Iterator[None]:
-    """Changes the membership while the change before is not committed, whoever is left."""
+    """Allows a membership change while the previous change is uncommitted, and without a quorum check."""
     with (
         mock.patch.object(MembershipChanges, "_check_may_change"),
         mock.patch.object(MembershipChanges, "_check_quorum_without"),
@@ -50,7 +50,10 @@ def _changing_at_once() -> Iterator[None]:
 
 @contextmanager
 def _going_back_by_one() -> Iterator[None]:
-    """With many entries in flight, so that a leader that is cut off gathers a long tail."""
+    """Makes a leader resolve a log conflict one entry at a time.
+
+    It also allows many entries in flight, so that a partitioned leader accumulates a long uncommitted tail.
+    """
     with (
         mock.patch.object(guards, "conflict_hint", lambda hint, _: hint),
         mock.patch("raftsched.node.engine.RaftConfig", partial(RaftConfig, entries_in_flight=50)),
@@ -59,13 +62,13 @@ def _going_back_by_one() -> Iterator[None]:
 
 
 _TRUNCATED = ("of the term of the present leader", "differs from the one committed")
-_NOT_ON_DISKS = "for committed: on the disks of"
+_NOT_ON_DISKS = "which is only on the disks of"
 _LOST = ("deposed leader", "applied another entry", "a stale read")
 _STALE_ROUND = ("that has not begun", "a stale read")
 _READING = {"read_pause_s": (0.0, 1.0), "in_bursts": True, "client_pause_s": (0.5, 3.0)}
 
 GUARD_MUTANTS = (
-    _without("tells_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
+    _without("carries_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
     _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
     _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
     _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),
@@ -75,14 +78,16 @@ GUARD_MUTANTS = (
     _without("proves_conflict", lambda _: True, _TRUNCATED, "connections", "slowness"),
     _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
     Mutant("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
-    _without("is_current_answer", lambda *_: True, "'s answer of term", "leaders", "connections", every_s=(0.1, 0.6)),
-    _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
+    _without(
+        "is_current_response", lambda *_: True, "'s response of term", "leaders", "connections", every_s=(0.1, 0.6)
+    ),
+    _without("next_after_success", lambda _, after: after, "though none was lost", "slowness", "connections"),
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
-    _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
+    _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
     _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=19, **_READING),
-    _without("first_question", lambda _: 1, "a stale read", "restarts", first_seed=11, **_READING),
+    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=11, **_READING),
 )
 
 RAFT_MUTANTS = (
@@ -91,7 +96,7 @@ RAFT_MUTANTS = (
         "no pre-vote",
         "a timeout starts an election",
         lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._campaign),
-        "wanted by [] alone",
+        "with pre-votes only from []",
         ("partitions",),
     ),
     Mutant(

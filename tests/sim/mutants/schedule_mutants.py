@@ -1,4 +1,4 @@
-"""Known faults of dependencies, calendars and retention, put back on purpose as those of `general_mutants.py` are."""
+"""Mutants of dependencies, calendars, jitter, request ids and retention. See `general_mutants.py` for Mutant."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -23,7 +23,7 @@ from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.mutants.general_mutants import Mutant
 
 _notify = instances.notify
-_scan = FireAhead.look
+_scan = FireAhead.scan
 
 
 def _outcome_key(downstream: bytes, work: Work) -> bytes:
@@ -31,7 +31,7 @@ def _outcome_key(downstream: bytes, work: Work) -> bytes:
 
 
 def _notify_twice(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
-    """As instances.tell, for a second time as if it had not been told."""
+    """Replaces `instances.notify`, and counts each upstream outcome twice."""
     steps, seen_ms = _notify(context, downstream, work)
     known = context.writer.get(context.tables.waits, _outcome_key(downstream, work))
     if known is not None:
@@ -41,7 +41,7 @@ def _notify_twice(context: ApplyContext, downstream: bytes, work: Work) -> insta
 
 
 def _notify_once(context: ApplyContext, downstream: bytes, work: Work) -> instances.Progress:
-    """As instances.tell, unless another end of the same job was told before."""
+    """Replaces `instances.notify`, and ignores every outcome of an upstream after its first."""
     if context.writer.get(context.tables.waits, _outcome_key(downstream, work)) is not None:
         return 1, 0
     return _notify(context, downstream, work)
@@ -73,7 +73,7 @@ def _scan_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_ru
 
 @contextmanager
 def _ahead_too_early() -> Iterator[None]:
-    """By nodes whose clocks are ahead."""
+    """Fires jobs ahead of a backlog before they are due, as a node with a fast clock would propose."""
     with (
         mock.patch.object(FireAhead, "scan", _scan_early),
         mock.patch.object(fire, "_take_ahead", _take_ahead),
@@ -97,7 +97,7 @@ def _patched(target: Any, name: str, *faulty: Any) -> Any:
 SCHEDULE_MUTANTS = (
     Mutant(
         "counts an upstream twice",
-        "the look at what was counted removed",
+        "the check for a counted upstream removed",
         _patched(instances, "notify", _notify_twice),
         ("was not met by", "though each upstream counts once", "still waits, and all of"),
         (),
@@ -107,7 +107,7 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "never revives",
-        "a replay that is not told downstream",
+        "a replay is propagated to downstreams",
         _patched(instances, "notify", _notify_once),
         ("is or can be met by", "no completed run and no expected skip"),
         (),
@@ -118,7 +118,7 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "waits for ticks that are gone",
-        "a calendar changes, and jobs wait for their ticks of before",
+        "jobs move to the new ticks of a changed calendar",
         _patched(restamp, "_restamp"),
         "which is no tick of its schedule",
         (),
@@ -129,7 +129,7 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "deletes calendars in use",
-        "the look at who uses a calendar removed",
+        "the check whether a calendar is in use removed",
         lambda: mock.patch.object(tick_versions.TickTableVersions, "is_calendar_used", return_value=False),
         ("which is not there", "there is no calendar"),
         (),
@@ -139,9 +139,9 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "keeps ticks that are gone",
-        "a calendar changes, and ticks are not evaluated anew",
+        "ticks are recomputed when a calendar changes",
         _patched(tick_versions.TickTableVersions, "calendar_changed"),
-        "ticks by its calendars of",
+        "ticks for calendar version",
         (),
         client_pause_s=(0.05, 0.3),
         fault_s=10.0,
@@ -149,9 +149,9 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "moves nothing to today",
-        "the look at days before, from which ticks may have moved, removed",
+        "the search for ticks that moved from earlier days removed",
         _patched(TickSearch, "look_back_s", _never_look_back),
-        ("than its calendars allow", "no completed run and no expected skip"),
+        ("disagrees with its calendars", "no completed run and no expected skip"),
         (),
         client_pause_s=(0.02, 0.1),
         fault_s=8.0,
@@ -159,7 +159,7 @@ SCHEDULE_MUTANTS = (
         first_seed=18,
     ),
     Mutant(
-        "carries out late copies",
+        "applies late duplicates",
         "the request id of a change forgotten",
         _forgetting_requests,
         "was carried out twice",
@@ -169,7 +169,7 @@ SCHEDULE_MUTANTS = (
         favoured=("_pause", "_resume", "_send_late_copy"),
     ),
     Mutant(
-        "carries out late copies beside jobs",
+        "applies late duplicates to calendars and limits",
         "the request id of a change of calendars and limits forgotten",
         _forgetting_requests,
         ("about calendar/", "about limit/"),
@@ -180,7 +180,7 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "removes dead letters",
-        "retention's look at whether a dead letter was replayed removed",
+        "retention's check whether a dead letter was replayed removed",
         _patched(retention, "is_finished", _is_terminal),
         "waits for its replay, and was removed",
         (),
@@ -188,10 +188,10 @@ SCHEDULE_MUTANTS = (
         retention=RetentionSettings(age_ms=1_000),
     ),
     Mutant(
-        "begins with its window",
+        "fires at the start of its jitter window",
         "a job with a jitter around its times fires before it is due",
         _patched(catalog, "job_jitter_ms", _begin_of_window),
-        "on by its jitter",
+        "because of its jitter",
         (),
         client_pause_s=(0.05, 0.4),
         fault_s=12.0,
@@ -200,7 +200,7 @@ SCHEDULE_MUTANTS = (
     Mutant(
         "runs again when changed",
         "a job that has run early for a scheduled time is changed before that time",
-        _patched(update, "settled_until_ms", _processed_until_now),
+        _patched(update, "processed_until_ms", _processed_until_now),
         ("has several executions for", "a run of an occurrence that was recorded as skipped"),
         (),
         client_pause_s=(0.02, 0.1),
@@ -208,11 +208,11 @@ SCHEDULE_MUTANTS = (
         favoured=("_create", "_update", "_update"),
     ),
     Mutant(
-        "goes ahead too early",
+        "fires ahead too early",
         "the due time's check of what is fired ahead of a backlog removed",
         _ahead_too_early,
-        # What is tried again later is due, too.
-        ("ms early", "was to rest until"),
+        # A retry can also be fired before its due time.
+        ("ms early", "had to wait until"),
         (),
         client_pause_s=(0.1, 1.0),
         fault_s=12.0,
@@ -222,7 +222,7 @@ SCHEDULE_MUTANTS = (
     ),
     Mutant(
         "sweeps a profile in use",
-        "interning does not tell the sweep under way",
+        "interning notifies a running sweep",
         _patched(catalog.Catalog, "keep_profile", lambda _catalog, _key: None),
         ("unknown profile", "there is no profile", "profiles in use were removed", "is missing"),
         (),

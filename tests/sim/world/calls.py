@@ -1,4 +1,4 @@
-"""What a node's services see of gRPC: the context of a call, that of a worker's stream, and what a call came to."""
+"""Fakes of the gRPC contexts that a node's services need, and the result of a simulated call."""
 
 import math
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from tests.sim.world.network import Connection
 
 
 class CallContext:
-    """What services ask of gRPC's context."""
+    """The part of gRPC's servicer context that the services use."""
 
     def __init__(self, loop: SimLoop, deadline_s: float) -> None:
         self._loop = loop
@@ -37,7 +37,7 @@ class CallContext:
 
 
 class StreamContext(CallContext):
-    """A worker's stream as its node's service sees it."""
+    """The servicer context of a worker's stream."""
 
     def __init__(self, loop: SimLoop, connection: Connection, node: int, token: str) -> None:
         super().__init__(loop, math.inf)
@@ -51,7 +51,7 @@ class StreamContext(CallContext):
         return ((AUTHORIZATION_KEY, f"Bearer {self._token}"),)
 
     async def admitted(self, guard: Guard) -> Any:
-        """The context that the service gets. Only a stream with a token passes the guard."""
+        """Returns the context to pass to the service. Only a stream with a token goes through the access guard."""
         return await guard.admit(CONNECT, self) if self._token else self  # type: ignore[arg-type]
 
     def put(self, message: Any) -> None:
@@ -60,7 +60,7 @@ class StreamContext(CallContext):
             self._waiter.set_result(None)
 
     async def send_initial_metadata(self, metadata: tuple[()]) -> None:
-        """Headers say nothing here: the connection itself tells that the stream was accepted."""
+        """Does nothing, because the simulated connection itself signals that the stream was accepted."""
 
     async def read(self) -> Any:
         while not self._arrived:
@@ -74,7 +74,7 @@ class StreamContext(CallContext):
 
 @dataclass(frozen=True, slots=True)
 class CallResult:
-    """What a call came to: a response or an error; `index` is how far the node was when it answered."""
+    """The response or the error of a call. Both are None if the call timed out or the node died."""
 
     response: Any = None
     error: RaftschedError | None = None

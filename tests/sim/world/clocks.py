@@ -4,12 +4,12 @@ from tests.sim.world.timeline import Timeline
 
 
 class SimClock:
-    """See raft.ports.Clock. `offset_ms` is how far the wall clock is from the truth."""
+    """Implements raft.ports.Clock. `offset_ms` is the wall clock's error."""
 
     def __init__(self, timeline: Timeline) -> None:
         self._timeline = timeline
         self.offset_ms = 0
-        # The monotonic clock has stood still for so long, and stands at this time now.
+        # The total time for which the monotonic clock was frozen, and the start of the current freeze.
         self._missed_s = 0.0
         self._frozen_at_s: float | None = None
 

@@ -1,4 +1,4 @@
-"""A node's core and engine without threads, on a disk of the simulation, and watched."""
+"""A node's real core and engine, without threads, on a simulated disk, and instrumented for the witness."""
 
 from collections.abc import Callable
 from functools import partial
@@ -16,12 +16,12 @@ from tests.sim.world.timeline import Violation
 
 # Kept small, so that entries are read back from the disk.
 LOG_CACHE_BYTES = 20_000
-# What it takes to wake a core.
+# The latency of waking a core.
 WAKE_US = 30
 
 
 class SimEngine(Engine):
-    """An engine on a disk of the simulation, watched."""
+    """An engine on a simulated disk, with an instrumented state machine and log."""
 
     def __init__(self, config: NodeConfig, environment: EngineEnvironment, disk: Disk, witness: Witness) -> None:
         self._store_type = partial(SimStore, disk=disk)
@@ -34,7 +34,7 @@ class SimEngine(Engine):
         log, truncate_from = self._log, self._log.truncate_from
 
         def watched(index: int) -> None:
-            # A leader never takes back an entry of its own term, and this log's term is the newest leader's.
+            # A leader never retracts an entry of its own term, and this log's term is that of the newest leader.
             if index <= log.last_index and log.last_term == log.term:
                 raise Violation(f"node {self._config.node_id} drops {index}, of the term of the present leader")
             truncate_from(index)
@@ -43,7 +43,7 @@ class SimEngine(Engine):
 
     @property
     def has_diverged(self) -> bool:
-        """Whether it serves nothing any more, since its state cannot be right."""
+        """Whether the node has stopped serving because it found its state to be wrong."""
         return self._diverged
 
     @property
@@ -51,7 +51,7 @@ class SimEngine(Engine):
         return self._log
 
 
-# The last one is used: general_mutants.py puts faulty ones there.
+# New engines use the last type. Mutants append a faulty log type here.
 LOG_TYPES: list[type[RaftLog]] = [RaftLog]
 
 
@@ -61,7 +61,7 @@ class SimCore(Core):
     def __init__(
         self, config: NodeConfig, peers: SimPeers, loop: SimLoop, loop_side: LoopCallbacks, wake: Callable[[int], None]
     ) -> None:
-        """`wake(in_us)` has a round happen soon."""
+        """`wake(in_us)` schedules a round within that many microseconds."""
         super().__init__(config, peers, loop, loop_side)  # type: ignore[arg-type]  # peers stand in for TCP's
         self._wake_node = wake
         self.is_dead = False
@@ -84,7 +84,7 @@ class SimCore(Core):
         return self._engine
 
     def round(self) -> float:
-        """One round, as the core's own; the seconds until the next is due."""
+        """Runs one round, like `Core._round`. Returns the seconds until the next round is due."""
         self._wait_s = 0.0
         self._take_calls()
         wait_s = self._engine.step()

@@ -1,4 +1,4 @@
-"""One node's disk: slow, full, cut off from power, or damaged. The files are LMDB's own, in a directory in memory."""
+"""A node's simulated disk, which can be slow, full or corrupted, or lose power. The files are real LMDB files."""
 
 import random
 import shutil
@@ -16,37 +16,37 @@ from tests.sim.world.timeline import SECOND_US, Timeline
 MAP_BYTES = 1 << 28
 QUICK_US = (50, 1_500)
 PAGE_BYTES = 4_096
-# Where a page of LMDB 0.9 that describes the root holds the number of its transaction.
+# The position of the transaction id in a meta page of LMDB 0.9.
 _TXN_ID = struct.Struct("<Q")
 _TXN_ID_AT = 144
 
 
 class Disk:
-    """What the backgrounds and the store of one node ask before they touch its files."""
+    """The fault state of one node's disk. The store and the background workers consult it before they write."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.is_full = False
-        # The next snapshot that was received cannot be put in the state's place.
+        # Installing the next received snapshot will fail.
         self.will_fail_install = False
-        # A write was refused. The node may learn of that after the disk has room again.
+        # A write has failed. The node may notice only after the disk has free space again.
         self.has_failed = False
         self.latency_us = QUICK_US
         # No background work ends while the disk hangs.
         self.hangs = False
-        # The newest commit of the state may be undone by a power loss; then the state is at `sure_index`.
+        # Whether a power loss may undo the state's newest commit, which would take the state back to `sure_index`.
         self.newest_commit_is_loose = False
         self.newest_index = 0
         self.sure_index = 0
 
     def check(self) -> None:
-        """Raises lmdb.DiskError when nothing more can be written."""
+        """Raises lmdb.DiskError if the disk is full."""
         if self.is_full:
             self.has_failed = True
             raise lmdb.DiskError("No space left on device")
 
     def lose_power(self, rng: random.Random) -> bool:
-        """Undoes the state's newest commit, perhaps, once its store is closed. Whether it did."""
+        """May undo the state's newest commit, and returns whether it did. The store must be closed."""
         if not self.newest_commit_is_loose or rng.random() < 0.4:
             return False
         self.newest_commit_is_loose = False
@@ -54,24 +54,24 @@ class Disk:
         return undo_newest_commit(self.directory / "state" / "data.mdb")
 
     def empty(self) -> None:
-        """A new disk in place of the old one."""
+        """Replaces the disk with an empty one."""
         shutil.rmtree(self.directory, ignore_errors=True)
         self.newest_commit_is_loose = False
         self.newest_index = self.sure_index = 0
 
     def committed(self, index: int) -> None:
-        """The state has been committed up to there; the commit before is sure now."""
+        """Records a commit of the state at `index`, which makes the previous commit durable."""
         self.sure_index, self.newest_index = self.newest_index, index
         self.newest_commit_is_loose = True
 
     def synced(self, index: int) -> None:
-        """The state is surely there up to this."""
+        """Records that the state is durable up to `index`."""
         self.sure_index = self.newest_index = index
         self.newest_commit_is_loose = False
 
 
 def undo_newest_commit(path: Path) -> bool:
-    """Makes LMDB find the commit before the newest, as after a power loss before the root reached the disk."""
+    """Makes LMDB open the previous commit, as after a power loss before the meta page reached the disk."""
     with path.open("r+b") as file:
         numbers = []
         for page in (0, 1):
@@ -86,7 +86,7 @@ def undo_newest_commit(path: Path) -> bool:
 
 
 def flip_bit(path: Path, content: bytes, rng: random.Random) -> bool:
-    """Changes one bit of `content` wherever the file holds it. Whether it was found."""
+    """Flips one bit in every occurrence of `content` in the file. Returns whether it was found."""
     data = path.read_bytes()
     at, places = data.find(content), []
     while at >= 0:
@@ -101,21 +101,21 @@ def flip_bit(path: Path, content: bytes, rng: random.Random) -> bool:
 
 
 def cut_short(path: Path, rng: random.Random) -> None:
-    """Takes away the file's end, pages that are in use among it. Without any it would be an emptied disk's."""
+    """Truncates the file, including pages in use. One page remains, since an empty file would resemble a new disk."""
     size = path.stat().st_size
     with path.open("r+b") as file:
         file.truncate(max(1, int(size * rng.uniform(0.1, 0.5)) // PAGE_BYTES) * PAGE_BYTES)
 
 
 def spoil_root(path: Path) -> None:
-    """Makes the page unreadable that says where everything is."""
+    """Corrupts the magic number in LMDB's first meta page."""
     with path.open("r+b") as file:
         file.seek(16)
         file.write(b"\xff\xff\xff\xff")
 
 
 class SimStore(Store):
-    """A node's state on a disk of the simulation."""
+    """A node's state store on a simulated disk."""
 
     def __init__(self, path: Path, *, disk: Disk) -> None:
         self._disk = disk
@@ -133,7 +133,7 @@ class SimStore(Store):
 
 
 class SimBackground:
-    """Work takes as long as the disk does. What has not been done when the process dies is never done."""
+    """Replaces a background thread. Each task takes the disk's latency, and a crash discards the unfinished tasks."""
 
     def __init__(self, timeline: Timeline, rng: random.Random, disk: Disk, wake: Callable[[], None]) -> None:
         self._timeline = timeline
@@ -148,7 +148,7 @@ class SimBackground:
 
     @property
     def waited_us(self) -> int:
-        """How long the work that is under way has taken so far."""
+        """How long the current task has taken so far."""
         return self._timeline.now_us - self._since_us if self._waiting else 0
 
     def submit(self, work: Callable[[], Any], done: Callable[[Any, Exception | None], None]) -> None:
@@ -176,7 +176,7 @@ class SimBackground:
             self._timeline.after(self._rng.randint(*self._disk.latency_us), self._run_one)
 
     def finish_one(self) -> None:
-        """What was under way when the process died had reached the disk already."""
+        """Runs the current task without its callback, as if it had reached the disk just before a crash."""
         if self._waiting:
             work, _ = self._waiting.popleft()
             try:
@@ -196,6 +196,6 @@ class SimBackground:
         try:
             self._disk.check()
             self._ended.append((done, work(), None))
-        except Exception as error:  # noqa: BLE001  handed over, as a thread does
+        except Exception as error:  # noqa: BLE001  passed to the caller, as a thread would
             self._ended.append((done, None, error))
         self._wake()

@@ -1,4 +1,4 @@
-"""An asyncio event loop whose time is the simulation's: it runs the parts of a node that live on its event loop."""
+"""An asyncio event loop on simulated time. It runs a node's services, and the simulated clients."""
 
 import asyncio
 from collections import deque
@@ -7,12 +7,15 @@ from typing import Any
 
 from tests.sim.world.timeline import SECOND_US, Timeline
 
-# Between what wakes the loop and its turn.
+# The latency between waking the event loop and running its callbacks.
 TURN_US = 20
 
 
 class SimLoop(asyncio.AbstractEventLoop):
-    """One per life of a node, and one for the clients. Never blocks; runs only from within the timeline."""
+    """An event loop that never blocks, and that the timeline drives.
+
+    Each node process has one, and the clients share one.
+    """
 
     def __init__(self, timeline: Timeline) -> None:
         self._timeline = timeline
@@ -21,7 +24,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._is_paused = False
         self._is_dead = False
         self._tasks: dict[asyncio.Task[Any], None] = {}
-        # What callbacks raised and nobody took.
+        # The unhandled exceptions of callbacks and tasks.
         self.errors: list[str] = []
 
     # --- what asyncio calls ---------------------------------------------------------------------------------------
@@ -66,7 +69,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return handle
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """It stays in the timeline and does nothing there."""
+        """Does nothing: a cancelled timer stays in the timeline, and is ignored when it is due."""
 
     def create_future(self) -> "asyncio.Future[Any]":
         return asyncio.Future(loop=self)
@@ -80,11 +83,11 @@ class SimLoop(asyncio.AbstractEventLoop):
         return task
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Future[Any]":  # noqa: ARG002
-        """At once: there is one thread."""
+        """Runs the function immediately, since the simulation has only one thread."""
         future = self.create_future()
         try:
             future.set_result(func(*args))
-        except Exception as error:  # noqa: BLE001  handed over, as a thread does
+        except Exception as error:  # noqa: BLE001  passed to the caller, as a thread would
             future.set_exception(error)
         return future
 
@@ -98,7 +101,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     # --- what the simulation calls --------------------------------------------------------------------------------
 
     def pause(self) -> None:
-        """Nothing runs any more; what comes meanwhile waits."""
+        """Stops running callbacks. New callbacks are queued until `resume`."""
         self._is_paused = True
 
     def resume(self) -> None:
@@ -107,7 +110,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             self._schedule()
 
     def kill(self) -> None:
-        """Cancels all tasks and lets them end; whatever they still do must reach nobody."""
+        """Cancels all tasks and lets them unwind. The caller must ensure that their last actions have no effect."""
         self._is_paused = False
         for task in list(self._tasks):
             task.cancel()

@@ -8,7 +8,7 @@ from typing import Any
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US, Timeline
 
 FAST_US = (100, 1_500)
-# How soon a connection over which nothing comes back is given up: keepalives are sent every 10 s and waited for 5 s.
+# The time until a silent connection breaks. Keepalives are sent every 10 s, and time out after 5 s.
 GIVE_UP_US = (2 * SECOND_US, 15 * SECOND_US)
 # How long an end takes to notice that its connection is broken.
 NOTICE_US = (100, 20 * MILLISECOND_US)
@@ -17,19 +17,19 @@ _END = object()
 
 
 class Connection:
-    """Between two parties, made by the first. Each end is told of messages and, once, of the loss."""
+    """A connection from party `a` to party `b`. Each end gets a callback per message, and one when it breaks."""
 
     def __init__(self, network: "Network", a: int, b: int) -> None:
         self._network = network
         self.parties = (a, b)
         self.is_broken = False
-        # An end is gone and the other could not be told: the next message that reaches it is answered by a reset.
+        # One end has closed without the other being notified. The next message to the closed end causes a reset.
         self.is_half_open = False
-        # So many faults hold its messages back, as lost packets do until they are sent again. It does not break.
+        # The number of faults that stall the connection without breaking it, as packet loss does.
         self._stalls = 0
         self._on_message: dict[int, Callable[[Any], None]] = {}
         self._on_lost: dict[int, Callable[[], None]] = {}
-        # When the newest message to each party arrives, and those held up on the way.
+        # For each party: the arrival time of the newest message to it, and the stalled messages.
         self._latest_us = {a: 0, b: 0}
         self._stalled: dict[int, deque[Any]] = {a: deque(), b: deque()}
 
@@ -42,7 +42,7 @@ class Connection:
         return b if party == a else a
 
     def send(self, source: int, message: Any) -> None:
-        """Arrives at the other end after all that was sent before, or never if the connection breaks first."""
+        """Sends a message, which arrives in order unless the connection breaks first."""
         if self.is_broken:
             return
         to = self.other(source)
@@ -52,7 +52,7 @@ class Connection:
         timeline.after(arrives_us - timeline.now_us, lambda: self._arrive(source, to, message))
 
     def shut(self, party: int) -> None:
-        """This end closes: it hears nothing more, the other end is told as soon as the network lets it know."""
+        """Aborts this end. It receives nothing more, and the other end is notified as soon as the network allows."""
         self._on_message.pop(party, None)
         self._on_lost.pop(party, None)
         if self._is_blocked(party, self.other(party)):
@@ -62,13 +62,13 @@ class Connection:
             self.break_off()
 
     def end(self, party: int) -> None:
-        """This end closes in order: what it has sent arrives first."""
+        """Closes this end gracefully: the messages that it has sent arrive first."""
         self._on_message.pop(party, None)
         self._on_lost.pop(party, None)
         self.send(party, _END)
 
     def break_off(self) -> None:
-        """What is on its way is lost; each end notices in its own time."""
+        """Breaks the connection. Messages in flight are lost, and each end notices after a random delay."""
         if self.is_broken:
             return
         self.is_broken = True
@@ -83,7 +83,7 @@ class Connection:
         self._stalls += 1
 
     def unstall(self) -> None:
-        """Ends one hold, if there is any."""
+        """Ends one stall, if there is any."""
         self._stalls = max(0, self._stalls - 1)
         for party in self.parties:
             self.release(party, self.other(party))
@@ -92,7 +92,7 @@ class Connection:
         return self._stalls > 0 or (source, to) in self._network.cuts
 
     def release(self, source: int, to: int) -> None:
-        """That direction is open again."""
+        """Delivers the stalled messages of one direction, if that direction is open again."""
         stalled = self._stalled[to]
         while stalled and not self._is_blocked(source, to) and not self.is_broken:
             self._hand_over(to, stalled.popleft())
@@ -117,17 +117,17 @@ class Connection:
 
 
 class Network:
-    """`cuts` holds the directions in which nothing passes. Parties are numbers: see simulation.py."""
+    """Connects parties, which are numbered as in simulation.py. `cuts` has the directions in which nothing passes."""
 
     def __init__(self, timeline: Timeline, rng: random.Random) -> None:
         self.timeline = timeline
         self.rng = rng
         self.cuts: set[tuple[int, int]] = set()
-        # From the first to the second nothing can be opened, and what was is broken: a firewall before a port.
+        # The (from, to) pairs for which connections are refused, as by a firewall in front of a port.
         self.refused: set[tuple[int, int]] = set()
         self.latency_us = FAST_US
         self._slow: dict[tuple[int, int], tuple[int, int]] = {}
-        # In order of their opening.
+        # The open connections, oldest first.
         self._connections: dict[Connection, None] = {}
 
     def delay_us(self, source: int, to: int) -> int:
@@ -147,7 +147,7 @@ class Network:
         self._connections.pop(connection, None)
 
     def cut(self, directions: Iterable[tuple[int, int]]) -> None:
-        """Nothing passes in these directions any more; connections that wait too long for an answer break."""
+        """Blocks these directions. The affected connections break after a keepalive timeout."""
         directions = [direction for direction in directions if direction not in self.cuts]
         self.cuts.update(directions)
         hit = {frozenset(direction) for direction in directions}
@@ -156,7 +156,7 @@ class Network:
                 self.give_up_later(connection)
 
     def give_up_later(self, connection: Connection) -> None:
-        """Breaks the connection unless both directions are open by then."""
+        """Breaks the connection after a keepalive timeout, unless both directions are open again by then."""
         a, b = connection.parties
 
         def give_up() -> None:
@@ -166,7 +166,7 @@ class Network:
         self.timeline.after(self.rng.randint(*GIVE_UP_US), give_up)
 
     def heal(self, directions: Iterable[tuple[int, int]] | None = None) -> None:
-        """These directions, or all, are open again: what waited on the way arrives."""
+        """Reopens these directions, or all if None, and delivers their stalled messages."""
         opened = sorted(self.cuts if directions is None else self.cuts & set(directions))
         self.cuts.difference_update(opened)
         for source, to in opened:

@@ -1,4 +1,4 @@
-"""One node over its lives: the real core, engine and services on a simulated clock, disk and network."""
+"""One node across its restarts: the real core, engine and services on a simulated clock, disk and network."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -49,14 +49,18 @@ from tests.sim.world.network import Connection, Network
 from tests.sim.world.peers import SimPeers
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# What one round of the core costs, on a machine that has little else to do.
+# The range of durations of one round of the core on an otherwise idle machine.
 ROUND_US = (30, 250)
-# Entries at the end of a log that are remembered of a node that is down.
+# The number of final log entries whose terms are remembered while a node is down.
 REMEMBERED_TERMS = 100
 
 
 class SimNode:
-    """See the faults for what can happen to it. `was_corrupted`: its files were harmed, so they may be found corrupt."""
+    """A machine that runs one node, and that the faults crash, pause and corrupt.
+
+    `was_corrupted` means that a fault has corrupted its files, and `is_corrupt` that the node has detected this.
+    `lives` counts its starts, so that callbacks of an earlier process can be dropped.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,7 @@ class SimNode:
         self.release = Release("today")
         self.fatal: Exception | None = None
         self.resumed_us = 0
-        # The terms at the end of its log, by index: while it is down, and on the disks that it has lost.
+        # The terms of the last log entries: by index while the node is down, and as (index, term) for its lost disks.
         self._terms_on_disk: dict[int, int] = {}
         self.lost_terms: set[tuple[int, int]] = set()
         self.on_stopped: Callable[[], None] = lambda: None
@@ -130,18 +134,18 @@ class SimNode:
 
     @property
     def has_durably_joined(self) -> bool:
-        """Whether this node's disk counts: it has once held all that was committed, and says so on disk."""
+        """Whether this node's disk counts for a quorum: it once had all committed entries, and has stored that fact."""
         if self.core is None or self.is_corrupt or self.was_corrupted:
             return False
         log = self.core.engine.log
         with log._env.begin() as txn:
             state = txn.get(log_records.STATE_KEY, db=log._state_db)
-        # Both: it may have lost entries whose loss is still to be written.
+        # Memory and disk must agree, since the node may have lost entries without having stored that yet.
         return log.joined and state is not None and log_records.LogState.unpack(state).joined
 
     @property
     def disk_counts(self) -> bool:
-        """As `has_durably_joined`, also while the node is down."""
+        """Like `has_durably_joined`, but also valid while the node is down."""
         return (
             self.has_durably_joined
             if self.is_up
@@ -149,7 +153,7 @@ class SimNode:
         )
 
     def term_on_disk(self, index: int) -> int | None:
-        """The term of an entry that this node's disk really holds; for one that was compacted away, 0."""
+        """Returns the term of the entry on this node's disk: 0 if it was compacted, or None if it is missing."""
         if self.core is None:
             return self._terms_on_disk.get(index)
         log = self.core.engine.log
@@ -161,7 +165,7 @@ class SimNode:
             return 0 if state is not None and index <= log_records.LogState.unpack(state).base_index else None
 
     def _read_terms(self, log: RaftLog) -> dict[int, int]:
-        """As term_on_disk, of the last entries."""
+        """Returns `term_on_disk` for the last entries, by index."""
         with log._env.begin() as txn:
             cursor = txn.cursor(log._entries_db)
             found, at_entry = {}, cursor.last()
@@ -173,10 +177,10 @@ class SimNode:
         base = log_records.LogState.unpack(state).base_index if state is not None else 0
         return found | dict.fromkeys(range(max(1, base - REMEMBERED_TERMS), base + 1), 0)
 
-    # --- lives ------------------------------------------------------------------------------------------------------
+    # --- process lifecycle ------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begins a life with what is on the disk. A node whose files were harmed may find them corrupt."""
+        """Starts the node from its disk. The node stays down if it finds an injected corruption."""
         assert self.core is None
         self.lives += 1
         self._timeline.note("starts", self.number)
@@ -196,7 +200,7 @@ class SimNode:
             self._peers.stop()
             self._timeline.note("finds its files corrupt", self.number)
             return
-        # All of the log was checked: what was harmed in it is not in use any more.
+        # Startup has verified the whole log, so any corrupted bytes are no longer in use.
         self.was_corrupted = False
         self._core.open(engine)
         self.core = self._core
@@ -218,7 +222,7 @@ class SimNode:
         self.wake(0)
 
     def _create_process_parts(self) -> None:
-        """What a life needs before its engine can be made."""
+        """Creates the event loop, transport, core and background workers that a new engine needs."""
         self.loop = SimLoop(self._timeline)
         self._hub = WorkerHub(lambda relayed: core.relay_cancel(relayed))
         self._peers = SimPeers(
@@ -249,7 +253,7 @@ class SimNode:
         )
 
     def crash(self, *, loses_power: bool = False) -> None:
-        """The process ends at once. With the power goes what was not synced."""
+        """Kills the process. A power loss also discards the data that was not synced."""
         core = self.live
         self._timeline.note("loses power" if loses_power else "crashes", self.number)
         if not loses_power and self._rng.random() < 0.5:
@@ -257,9 +261,9 @@ class SimNode:
         self._end(commit=False, loses_power=loses_power, core=core)
 
     def stop(self) -> None:
-        """Ends in order, as on SIGTERM: commits first."""
+        """Stops the process gracefully, as on SIGTERM, after committing the state."""
         self._timeline.note("stops", self.number)
-        # On a full disk there is nothing left to commit: the log has it.
+        # A full disk cannot take the commit. Nothing is lost, because the log has the entries.
         self._end(commit=not self.disk.is_full, loses_power=False, core=self.live)
 
     def _end(self, *, commit: bool, loses_power: bool, core: SimCore) -> None:
@@ -297,7 +301,7 @@ class SimNode:
         self._witness.emptied(self.number)
 
     def pause(self) -> None:
-        """As SIGSTOP: no step is made, what arrives waits. A long pause costs the connections."""
+        """Pauses the process, as SIGSTOP does. Incoming messages wait, and a long pause breaks the connections."""
         self._timeline.note("pauses", self.number)
         self.is_paused = True
         self.loop.pause()
@@ -325,7 +329,7 @@ class SimNode:
     # --- steps ------------------------------------------------------------------------------------------------------
 
     def wake(self, in_us: int) -> None:
-        """Has a round happen no later than that, as soon as the one before is over."""
+        """Schedules a round within `in_us`, or at the end of the current round if that is later."""
         if self.is_paused:
             return
         at_us = max(self._timeline.now_us + in_us, self._busy_until_us)
@@ -343,7 +347,7 @@ class SimNode:
             wait_s = core.round()
         except Violation:
             raise
-        except Exception as error:  # noqa: BLE001  judged by `_stop_on_error`
+        except Exception as error:  # noqa: BLE001  checked by `_stop_on_error`
             self._stop_on_error(error, core)
             return
         if self.loop.errors:
@@ -356,8 +360,8 @@ class SimNode:
         self.wake(int(wait_s * SECOND_US))
 
     def _stop_on_error(self, error: Exception, core: SimCore) -> None:
-        """A fatal error ends the process; it must have a cause among the faults."""
-        self._timeline.note("stops for good", self.number, type(error).__name__)
+        """Ends the process after a fatal error. Raises Violation unless an injected fault explains the error."""
+        self._timeline.note("stops on an error", self.number, type(error).__name__)
         is_disk = isinstance(error, lmdb.Error | OSError) and self.disk.has_failed
         is_corruption = isinstance(error, StoreCorrupt | lmdb.Error) and self.was_corrupted
         if not is_disk and not is_corruption:
@@ -366,20 +370,23 @@ class SimNode:
         self._end(commit=False, loses_power=False, core=core)
 
     def _find_divergence(self, core: SimCore) -> None:
-        """The node has found that its state is wrong: it must have a cause too, and the disk is replaced."""
+        """Stops a node that found its state wrong, so that its disk is replaced.
+
+        Only injected corruption may cause this.
+        """
         self._timeline.note("finds its state wrong", self.number)
         if not self.was_corrupted:
             raise Violation(f"node {self.number} finds its state wrong")
         self.is_corrupt = True
         self._end(commit=False, loses_power=False, core=core)
 
-    # --- what the core tells, as LoopCallbacks ---------------------------------------------------------------------------
+    # --- LoopCallbacks ----------------------------------------------------------------------------------------------
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         self._hub.lease_ended(ended)
 
     def health_changed(self) -> None:
-        """Nobody asks for it here."""
+        """Does nothing, since the simulation polls the health."""
 
     def session_ended(self, session: int, reason: str) -> None:
         self._hub.session_ended(session, reason)
@@ -391,9 +398,9 @@ class SimNode:
         return await self._hub.ask_to_drop(session, execution, token, timeout_s)
 
     def core_stopped(self, error: BaseException | None) -> None:
-        """Fatal errors end the life in `_stop_on_error`."""
+        """Does nothing, since `_stop_on_error` handles fatal errors."""
 
-    # --- who connects -----------------------------------------------------------------------------------------------
+    # --- incoming connections and calls -----------------------------------------------------------------------------
 
     def _accept_peer(self, to: int, connection: Connection) -> bool:
         other = self._find(to)
@@ -407,12 +414,12 @@ class SimNode:
         return True
 
     def _taken(self, source: int, to: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
-        """A message is about to be taken: by `take`."""
+        """Shows an incoming Raft message to the checks, which deliver it by calling `take`."""
         self._witness.taken(source, to, message)
         take_watched(self.live.engine.replica, source, message, take)
 
     def take_stream(self, connection: Connection, token: str) -> None:
-        """A worker's stream."""
+        """Accepts a worker's stream."""
         context = StreamContext(self.loop, connection, self.number, token)
         task = self.loop.create_task(self._serve_stream(context, connection))
         self._streams[connection] = task
@@ -436,7 +443,7 @@ class SimNode:
             connection.end(self.number)
 
     def serve(self, method: str, request: Message, deadline_s: float, respond: Callable[[CallResult], None]) -> None:
-        """A unary call. `respond` is called once; with nothing in it when the node died meanwhile."""
+        """Serves a unary call. `respond` is called once, with an empty result if the node dies during the call."""
         calls: dict[str, Callable[..., Awaitable[Any]]] = {
             "create": self._create,
             "batch": self._jobs.BatchCreateJobs,
@@ -491,4 +498,4 @@ class SimNode:
 
 
 def _nothing() -> None:
-    """Wakes the core."""
+    """Does nothing. Posting it wakes the core."""

@@ -1,4 +1,4 @@
-"""A node's way to the other nodes, in place of TCP: one connection out to each, made again whenever it is lost."""
+"""Replaces a node's TCP transport. It keeps one outgoing connection to each peer, and reconnects after a loss."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -14,8 +14,11 @@ LONGEST_BACKOFF_US = SECOND_US
 
 
 class SimPeers(PeerTransport):
-    """For one life of a node. As raft.tcp_peers.TcpPeers, it reaches the core through `deliver` alone, and lets in
-    members and guests."""
+    """The transport of one node process.
+
+    Like raft.tcp_peers.TcpPeers, it reaches the core only through `deliver`. It accepts members, and nodes that know a
+    newer membership.
+    """
 
     def __init__(
         self,
@@ -26,16 +29,16 @@ class SimPeers(PeerTransport):
         deliver: Callable[[Callable[[], None]], None],
         accept: Callable[[int, Connection], bool],
     ) -> None:
-        """`accept(to, connection)` asks a node to take this node's connection; False when it cannot."""
+        """`accept(to, connection)` offers a connection to node `to`, and returns whether that node accepted it."""
         super().__init__()
         self.node_id = node_id
         self._network = network
         self._deliver = deliver
         self._accept = accept
         self._members = frozenset(others)
-        # Of the entries of the membership that counts for this node, and of the last one applied.
+        # The log indexes of the membership in force on this node, and of the last applied membership.
         self.own_index = self.index = 0
-        # The own_index of each node whose connection was taken.
+        # The `own_index` of each node whose connection was accepted.
         self._callers: dict[int, int] = {}
         self._trying: set[int] = set()
         self._is_started = False
@@ -44,7 +47,8 @@ class SimPeers(PeerTransport):
         self._out: dict[int, Connection] = {}
         self._in: dict[int, Connection] = {}
         self._is_dead = False
-        # Sees each message that leaves, (from, to, message), and each that is taken, by the last argument.
+        # Hooks for each outgoing and incoming message, as (from, to, message). `on_taken` must call its last argument
+        # to deliver the message.
         self.on_sent: Callable[[int, int, peer_pb2.PeerMessage], None] = lambda *_: None
         self.on_taken: Callable[[int, int, peer_pb2.PeerMessage, Callable[[], None]], None] = lambda *_: _[-1]()
 
@@ -53,16 +57,16 @@ class SimPeers(PeerTransport):
         self._follow_members()
 
     def stop(self) -> None:
-        """The process is gone, and its connections with it."""
+        """Closes all connections, as when the process exits."""
         self._is_dead = True
         for connection in [*self._out.values(), *self._in.values()]:
             connection.shut(self.node_id)
 
     def wait(self, at_most_s: float) -> None:
-        """Nobody waits here: the timeline runs the core when there is something, and `deliver` brings it."""
+        """Does nothing, since the timeline runs the core whenever `deliver` has posted work."""
 
     def wake(self) -> None:
-        """As `wait`."""
+        """Does nothing, like `wait`."""
 
     # --- connections ------------------------------------------------------------------------------------------------
 
@@ -84,11 +88,11 @@ class SimPeers(PeerTransport):
         return (self._members | self._callers.keys()) - {self.node_id}
 
     def welcomes(self, number: int, own_index: int) -> bool:
-        """Whether that node's connection is taken; `own_index` says which membership counts for it."""
+        """Whether to accept a node's connection. `own_index` is the index of the membership in force on that node."""
         return number in self._members or own_index > self.index
 
     def refused(self, number: int, index: int) -> None:
-        """That node has not taken this one's connection."""
+        """Reports that node `number` has refused this node's connection."""
         self._deliver(partial(self.on_refused, number, index))
 
     def _try_later(self, number: int, backoff_us: int, wait_us: int) -> None:
@@ -117,7 +121,7 @@ class SimPeers(PeerTransport):
         self._try_later(number, FIRST_BACKOFF_US, FIRST_BACKOFF_US)
 
     def take_connection(self, connection: Connection, own_index: int, release: Release) -> None:
-        """A connection to this node from one that it welcomes; an older one of that node says nothing more."""
+        """Accepts an incoming connection, and closes any older connection from the same node."""
         number = connection.other(self.node_id)
         before = self._in.get(number)
         if before is not None:
@@ -138,8 +142,8 @@ class SimPeers(PeerTransport):
 
     # --- on the core ------------------------------------------------------------------------------------------------
 
-    def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
-        self._members, self.own_index, self.index = frozenset(addresses), own_index, index
+    def set_peers(self, addresses: Mapping[int, str], current_index: int, applied_index: int) -> None:
+        self._members, self.own_index, self.index = frozenset(addresses), current_index, applied_index
         self._follow_members()
 
     def _up(self, number: int) -> None:

@@ -1,4 +1,4 @@
-"""Simulated time: what happens next, in order, and a hash and a short trace of all that has happened."""
+"""Simulated time: the queue of future events, and a hash and a short trace of past events."""
 
 import hashlib
 import heapq
@@ -23,7 +23,7 @@ class Timeline:
         self.wall_start_ms = wall_start_ms
         self.now_us = 0
         self.events = 0
-        # The newest of what was noted, for people.
+        # The most recent notes, which are printed with a violation.
         self.trace: deque[tuple[int, str, int, object]] = deque(maxlen=TRACE_LINES)
         self._hash = hashlib.blake2b(digest_size=16)
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
@@ -35,27 +35,27 @@ class Timeline:
 
     @property
     def true_ms(self) -> int:
-        """Milliseconds since the epoch by a clock that is right."""
+        """The true wall-clock time in milliseconds since the epoch."""
         return self.wall_start_ms + self.now_us // MILLISECOND_US
 
     @property
     def digest(self) -> str:
-        """Over every event so far: equal for two runs that went the same way."""
+        """The hash of all notes so far, which is equal for two identical runs."""
         return self._hash.hexdigest()
 
     def after(self, delay_us: int, call: Callable[[], None]) -> None:
-        """Calls `call` in `delay_us` microseconds; those of one moment in the order of these calls."""
+        """Schedules `call` in `delay_us` microseconds. Calls for the same instant run in the order of scheduling."""
         self._count += 1
         heapq.heappush(self._queue, (self.now_us + max(0, delay_us), self._count, call))
 
     def note(self, what: str, who: int, detail: object = "", *, show: bool = True) -> None:
-        """Counts into the hash; `show`: into the trace too. `detail` must be the same in every run of a seed."""
+        """Adds an event to the hash, and with `show` to the trace. `detail` must be deterministic."""
         self._hash.update(b"%d %s %d %s\n" % (self.now_us, what.encode(), who, repr(detail).encode()))
         if show:
             self.trace.append((self.now_us, what, who, detail))
 
     def run_until(self, end_us: int, done: Callable[[], bool] | None = None) -> bool:
-        """Runs events up to `end_us`, or until `done()` after one of them. Whether it was done."""
+        """Runs events up to `end_us`, or until `done()` is true after an event. Returns whether `done()` was true."""
         queue = self._queue
         while queue and queue[0][0] <= end_us:
             self.now_us, _, call = heapq.heappop(queue)
@@ -67,5 +67,5 @@ class Timeline:
         return done is not None and done()
 
     def shown(self) -> str:
-        """The trace, a line for each event."""
+        """Returns the trace, with one line per event."""
         return "\n".join(f"{us / SECOND_US:11.6f} {who:>4} {what} {detail}" for us, what, who, detail in self.trace)
