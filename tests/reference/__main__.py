@@ -1,5 +1,7 @@
-"""Compares the product with its reference model: `python -m tests.reference --seeds 1..500` or `--minutes 60`. Exits
-with 1 if a rule is broken."""
+"""Compares the product with its reference model: `python -m tests.reference --seeds 1..500` or `--minutes 60`.
+
+Exits with 1 if a rule is broken.
+"""
 
 import argparse
 import itertools
@@ -18,10 +20,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.reference", description=__doc__)
     which = parser.add_mutually_exclusive_group(required=True)
     which.add_argument("--seeds", type=_seeds, metavar="A..B", help="from A to B, both included; or one seed")
-    which.add_argument("--minutes", type=float, help="new seeds for so long, from the time of day on")
+    which.add_argument("--minutes", type=float, help="run new seeds for this long, starting from the current Unix time")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
-    parser.add_argument("--keep-going", action="store_true", help="go on after a fault, with one line for each")
-    parser.add_argument("--shrink", action="store_true", help="leave out the steps that a fault does not need")
+    parser.add_argument("--keep-going", action="store_true", help="continue after a failure, with one line for each")
+    parser.add_argument("--shrink", action="store_true", help="omit the steps that a failure does not need")
     given = parser.parse_args()
     end_s = time.monotonic() + 60 * given.minutes if given.seeds is None else float("inf")
     count, steps, broken = 0, 0, defaultdict(list)

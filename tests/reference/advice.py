@@ -1,4 +1,4 @@
-"""Rule 10: asks `why` about the jobs that a step has touched, judges the causes, and runs the advised commands."""
+"""Checks rule 10: asks `why` about the jobs that a step changed, verifies the causes, and runs the advised commands."""
 
 from collections.abc import Callable, Iterator
 
@@ -6,12 +6,12 @@ from raftsched.client import Explanation
 from tests.reference.jobs import Execution, Job
 from tests.reference.world import Step, World
 
-# A backlog has many jobs that are alike.
+# A backlog has many identical jobs, so a sample is enough.
 _MOST_QUESTIONS = 12
-# These commands change nothing. Any other runs on a copy of the node.
+# These commands are read-only. Any other command runs on a copy of the node.
 _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue get", "queue workers", "schedule load")
 
-# The condition under which a reason is true of a job, or of the execution that the answer names.
+# The condition under which each reason is true of a job, or of the execution that the explanation names.
 _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
     "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
@@ -62,7 +62,10 @@ def _is_true(world: World, job: Job, response: Explanation) -> bool:
 
 
 def _may_lack_upstream(job: Job) -> bool:
-    """An occurrence that is still open may wait for an upstream without that tick, such as after a trigger."""
+    """Whether UPSTREAM_FAILED may be true.
+
+    An open occurrence can wait for an upstream that lacks its tick, as after a trigger.
+    """
     return job.is_exhausted or job.was_unmet or job.is_retired or job.is_cancelled or bool(job.recurs and job.unstarted)
 
 

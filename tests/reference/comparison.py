@@ -1,4 +1,6 @@
-"""Compares the jobs and executions that callers see with those of the model, and names the rule behind a difference."""
+"""Compares the jobs and executions that the API shows with those of the model, and names the rule that a difference
+breaks. Where the manual leaves an order open, the model first adopts the cluster's choice.
+"""
 
 from tests.reference.jobs import ENDS, Job, ms
 from tests.reference.node import READY_ENOUGH
@@ -23,7 +25,10 @@ def follow_order(world: World, seen: Seen) -> None:
 
 
 def follow_time(world: World) -> None:
-    """Lets the model do whatever needs no call. Behind a full queue, the cluster chooses the due jobs that fire."""
+    """Runs the model's time-driven work.
+
+    If the queue is full, the model fires only the due jobs that the cluster fired.
+    """
     model, seen = world.model, world.seen
     is_full = sum(one.state == "PENDING" for one in seen.executions.values()) >= READY_ENOUGH
     may_wait = is_full and "backlogs" in world.features
@@ -34,7 +39,8 @@ def follow_time(world: World) -> None:
 
     follow_order(world, seen)
     for job in model.present():
-        # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
+        # A retired dependent job starts nothing more. The cluster may notify its downstreams of that before it cancels
+        # the job.
         if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
             job.exhausted_upstreams |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
     model.propagate_all()
@@ -49,7 +55,10 @@ def follow_time(world: World) -> None:
 
 
 def compare(world: World, step: Step) -> None:
-    """Raises Broken for the first difference. The model learns the ids of new executions, and retention's choice."""
+    """Raises RuleBroken for the first difference.
+
+    The model adopts the ids of new executions, and what retention removed.
+    """
     model, seen = world.model, world.seen
     if step.removes_history:
         _follow_retention(world)
@@ -64,7 +73,7 @@ def _of_job(world: World, job: Job) -> str | None:
     real, spec = world.seen.jobs.get(job.id), job.spec
     if real is None:
         return "is gone"
-    # The manual leaves open how a retired job reads while it finishes its work.
+    # The manual leaves open which state a retiring job shows while it finishes its work.
     is_retiring = job.is_retired and not job.is_cancelled and real.state != "CANCELLED"
     pairs = {
         "state": (real.state, real.state if is_retiring else job.state),
@@ -99,7 +108,7 @@ def _of_executions(world: World, job: Job) -> str | None:
 
 
 def _follow_queue(job: Job, time_ms: int) -> None:
-    """The manual leaves open the order of the ticks that one step puts into an overlap queue."""
+    """Adopts the cluster's order of the ticks that one step put into an overlap queue, which the manual leaves open."""
     started, queued = job.executions[-1:], [one for one in job.queued if one.time_ms == time_ms]
     for one, other in zip(started, queued, strict=False):
         if not one.id and one.state == "WAITING" and 0 < one.queued_ms == other.queued_ms:
@@ -114,7 +123,7 @@ def _follow_retention(world: World) -> None:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
         if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in present):
-            # A later follower cannot tell these ticks from those that ran before its time.
+            # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
             job.skipped.clear()
         is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)
         job.is_gone = is_over and job.id not in world.seen.jobs

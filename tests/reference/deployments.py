@@ -1,4 +1,4 @@
-"""The reference model of names, workflows and declarations, written from the manual."""
+"""Extends the reference model with names, workflows and `apply`. It is written from the manual, not from the source."""
 
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -35,36 +35,42 @@ def _shape(nodes: Sequence[Node]) -> dict[str, object]:
 
 
 def _is_remembered(job: Job) -> bool:
-    """Whether a deployment finds the job by its name. A one-off's run outlasts retention or a prune, but not both."""
+    """Whether an apply finds the job by name.
+
+    A one-off's run is remembered after retention or a prune, but not both.
+    """
     has_run = job.has_fired and not job.is_cancelled
     return has_run and not job.is_gone if job.is_pruned else has_run or not job.is_gone
 
 
 class Deployments(Model):
+    """The model, extended with job names, workflows, and the replacing and pruning that `apply` does."""
+
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
-        # The ids that have held a name, oldest first; 0 after a delete. A workflow has the id of its first step.
+        # The ids that have had each name, oldest first. A deleted id becomes 0. A workflow has the id of its first
+        # step.
         self.ids_by_name: dict[Key, list[int]] = {}
         self.workflows: dict[int, Sequence[Node]] = {}
         # The names that the application owns.
         self.owned: set[Key] = set()
-        # The ends that the heirs of the present deployment have had at once.
+        # The outcomes that successors reached immediately, during the current apply.
         self._early: list[Notification] = []
 
     def named(self, key: Key) -> list[Job]:
-        """The job or the steps that a name means now. Retention may have removed them."""
+        """Returns the name's current job, or its workflow's steps. Retention may have removed them."""
         return self.members(self.ids_by_name[key][-1]) if key in self.ids_by_name else []
 
     def members(self, number: int) -> list[Job]:
         return self.steps(number) or [self.jobs[number]] if number else []
 
     def predecessors(self, key: Key) -> list[Job]:
-        """The earlier holders of a name that still finish their work. Commands by name reach them too."""
+        """Returns the name's earlier jobs that are still finishing their work. Commands by name affect them too."""
         earlier = [self.members(number) for number in self.ids_by_name.get(key, [])[:-1]]
         return [job for jobs in earlier for job in jobs if not job.has_finished_retiring]
 
     def replaced_by(self, workflow: int) -> list[Job]:
-        """The steps of the earlier workflows of this workflow's name. Its pauses and resumes reach them too."""
+        """Returns the retiring steps of this workflow's predecessors. Its pauses and resumes affect them too."""
         before = {key: ids[: ids.index(workflow)] for key, ids in self.ids_by_name.items() if workflow in ids}
         return [job for key, ids in before.items() for job in self.predecessors(key) if job.workflow in ids]
 
@@ -79,9 +85,9 @@ class Deployments(Model):
         return True
 
     def _forget(self, number: int) -> None:
-        for key, ids_by_name in self.ids_by_name.items():
-            if ids_by_name[-1:] == [number]:
-                ids_by_name[-1] = 0
+        for key, ids in self.ids_by_name.items():
+            if ids[-1:] == [number]:
+                ids[-1] = 0
                 self.owned.discard(key)
 
     # --- calls about workflows ---
@@ -112,7 +118,7 @@ class Deployments(Model):
         return True
 
     def roots_to_trigger(self, workflow: int) -> list[Job]:
-        """Empty if a trigger must be refused."""
+        """Returns the root steps that a trigger starts, or an empty list if the trigger must be refused."""
         roots = [job for job in self.steps(workflow) if not (job.upstreams or job.is_cancelled or job.has_fired)]
         is_refused = any(job.is_paused or job.is_retired or (job.recurs and self.would_overlap(job)) for job in roots)
         return [] if is_refused else roots
@@ -120,14 +126,15 @@ class Deployments(Model):
     # --- deployments ---
 
     def pruned_names(self, namespace: str, resources: Sequence[Resource]) -> list[Key]:
-        """The names that a prune removes."""
+        """Returns the names that a prune removes."""
         kept = {one.name for one in resources}
         return sorted(key for key in self.owned if key[0] == namespace and key[1] not in kept)
 
     def accepts(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool | None:
-        """Whether every upstream is in the list, or stays in the cluster.
+        """Whether the apply must be accepted: every upstream is among the resources, or remains in the cluster.
 
-        Returns None if the manual leaves it open: each job with a lost upstream has run, or follows it already.
+        Returns None if the manual leaves it open. That is the case if each job with a missing upstream has already run,
+        or already depends on that upstream.
         """
         pruned_names, listed = self.pruned_names(namespace, resources) if prune else [], {one.name for one in resources}
         outside = [(one, name) for one in resources for name in getattr(one, "depends_on", ()) if name not in listed]
@@ -140,11 +147,14 @@ class Deployments(Model):
         return None if lost else True
 
     def _upstreams_by_name(self, key: Key) -> dict[str | None, Job]:
-        """The upstreams of a name's holder, by their names."""
+        """Returns the upstreams of the name's current job, by their names."""
         return {upstream.spec.name: upstream for job in self.named(key) for upstream in job.upstreams}
 
     def deploy(self, namespace: str, resources: Sequence[Resource], reported: Mapping[str, Ensured]) -> dict[str, str]:
-        """Returns the outcome for each name. The cluster's answer, `reported`, supplies the ids of new jobs."""
+        """Applies the resources, and returns the outcome for each name.
+
+        The cluster's `reported` results supply new job ids.
+        """
         outcomes, self._early, self._too_early = {}, [], []
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
@@ -160,12 +170,13 @@ class Deployments(Model):
         return "UPDATED" if is_new and outcome == "UNCHANGED" else outcome
 
     def prune(self, key: Key) -> None:
-        """Ends the holder of a name, and the earlier holders that still work."""
+        """Retires the name's current job, and its predecessors that are still working."""
         earlier = sorted({job.workflow or job.id for job in self.predecessors(key)}, reverse=True)
         for jobs in [self.named(key), *map(self.members, earlier)]:
             self._drop_unbegun(jobs)
             self._retire(jobs)
-            # The cancel comes before followers hear of a dropped run. A dropped tick may yet end a run that has begun.
+            # The cancel comes before downstreams are notified of a dropped run. A dropped tick may still end a run that
+            # has begun.
             self._cancel_finished_retirees([job for job in jobs if not (job.workflow and job.recurs)])
 
     def _drop_unbegun(self, jobs: list[Job]) -> None:
@@ -227,7 +238,7 @@ class Deployments(Model):
         return outcome
 
     def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
-        """The outcome if the name has no holder that could be compared with the request."""
+        """Returns the outcome if the name has no live job to compare with the request, or else None."""
         if not old or (old[0].is_pruned and (old[0].workflow or not _is_remembered(old[0]))):
             return "CREATED"
         if any(job.has_fired and not job.is_cancelled for job in old):
@@ -243,7 +254,7 @@ class Deployments(Model):
         return "UPDATED" if changed else "UNCHANGED"
 
     def _pass_name(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
-        """Gives the name to new jobs. A replacement takes over the pauses, and the work that has not begun."""
+        """Gives the name to new jobs. A successor takes over the pauses, and the work that has not begun."""
         self.name(key, new[0].id)
         if outcome == "CREATED":
             # The owner was forgotten with the last job of the name.
@@ -300,7 +311,10 @@ class Deployments(Model):
                 job.next_ms = None
 
     def _hand_over_occurrences(self, job: Job, successor: Job) -> None:
-        """The heir cannot hear of a new upstream's past ends, so a new upstream means that the occurrences are lost."""
+        """Passes unstarted occurrences to the successor.
+
+        They are skipped instead if the successor has a new recurring upstream, whose past outcomes it cannot receive.
+        """
         known = {one: old for one in successor.upstreams for old in job.upstreams if one in (old, old.successor)}
         sources = [one for one in successor.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
@@ -309,19 +323,20 @@ class Deployments(Model):
                 has_not_run = ends[old] in (None, "skipped") and not job.outcome_numbers.get((time_ms, old))
                 if has_not_run and one is not old:
                     ends[old] = None if self._will_end(one, time_ms) else "skipped"
-            del job.heard[time_ms]
+            del job.outcomes[time_ms]
             if not sources or not known.keys() >= set(sources):
                 self.counts[job.spec.namespace, "skipped"] += 1
                 job.skipped.add(time_ms)
             elif passed := {one: ends[known[one]] for one in sources if ends.get(known[one])}:
-                successor.heard[time_ms] = passed
+                successor.outcomes[time_ms] = passed
                 successor.outcome_numbers |= {
                     (time_ms, one): job.outcome_numbers.get((time_ms, known[one]), 0) for one in passed
                 }
                 successor.revived |= job.revived & {time_ms}
         job.queued = []
         if job.recurs and successor.recurs:
-            # The heir decides at once. Of the followers that the list creates, only heirs hear of that.
+            # The successor evaluates its rule at once. Of the downstreams that this apply creates, only successors get
+            # the outcome.
             self.evaluate(successor)
             for notification in self._early if known.keys() >= set(sources) else ():
                 if known.get(notification.job, notification.job) is not notification.job:
@@ -332,7 +347,9 @@ class Deployments(Model):
             )
 
     def _will_end(self, job: Job, time_ms: int) -> bool:
-        """Whether a tick is under way or owed in the job, above it, or in a job that one of these has replaced."""
+        """Whether a tick is in progress or pending in the job, in its transitive upstreams, or in their
+        predecessors.
+        """
         is_live = not (job.is_cancelled or job.is_retired or job.is_gone)
         times_ms = [one.time_ms for one in (*job.unfinished, *job.queued)] + (job.unstarted if is_live else [])
         times_ms += [

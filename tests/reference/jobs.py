@@ -25,13 +25,13 @@ class Execution:
     deadline_ms: int | None = None
     # The settings that it was fired with. A replay keeps them, except for the handler and the payload.
     spec: JobSpec | None = None
-    # Whether its end may begin an occurrence of a follower. The work that a replay causes does not.
+    # Whether its outcome may create an occurrence of a downstream. This is false for work that a replay causes.
     may_begin: bool = True
-    # The time at which an upstream's end has put it into the overlap queue.
+    # The time at which an upstream's outcome put it into the overlap queue.
     queued_ms: int = 0
     # The id is learned from the cluster.
     id: int = 0
-    # Its place among all executions, in the order of their starts.
+    # Its position among all executions, in the order of their starts.
     number: int = 0
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
@@ -47,14 +47,14 @@ class Job:
     id: int
     spec: JobSpec
     upstreams: list["Job"]
-    # The id of its workflow, and its name there.
+    # The id of its workflow, and its step name.
     workflow: int = 0
     step: str = ""
-    # The next scheduled time; None if no time is to come.
+    # The next scheduled time, or None if the schedule has ended.
     next_ms: int | None = None
     fired: int = 0
     is_paused: bool = False
-    # It is COMPLETED, and a pause of it, its workflow or its successor has stopped its overlap queue.
+    # The job is COMPLETED, and a pause of the job, its workflow or its successor has stopped its overlap queue.
     is_queue_paused: bool = False
     # The start and the end of its last pause.
     paused_ms: int = 0
@@ -67,11 +67,11 @@ class Job:
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
-    # The recurring upstreams that will bring no further tick. The job is dry once that holds for all of them.
+    # The recurring upstreams that will produce no further tick. The job is exhausted once this is true of all of them.
     exhausted_upstreams: set["Job"] = field(default_factory=set)
     is_exhausted: bool = False
     was_unmet: bool = False
-    # The earlier holders of its name. Their executions count for its overlap policy.
+    # The earlier jobs of its name. Their executions count for its overlap policy.
     predecessors: list["Job"] = field(default_factory=list)
     replaced_by: "Job | None" = None
     # Upstreams whose results retention had removed before this job was created.
@@ -79,18 +79,18 @@ class Job:
     executions: list[Execution] = field(default_factory=list)
     queued: list[Execution] = field(default_factory=list)
     skipped: set[int] = field(default_factory=set)
-    # By occurrence: how each upstream has ended, and whether the rule has "started" the job or is "unmet".
+    # By occurrence: each upstream's outcome, and whether the rule has "started" the job or is "unmet".
     outcomes: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
-    # By occurrence and upstream: the number of the execution whose end counts. Only a newer execution changes that end.
+    # By occurrence and upstream: the number of the execution whose outcome counts. Only a newer execution overrides it.
     outcome_numbers: dict[tuple[int, "Job"], int] = field(default_factory=dict)
     # The manual leaves open which of several ticks starts first if one step makes them ready. These are the times that
     # the cluster has started in this step and the model has not, in the cluster's order.
     order: list[int] = field(default_factory=list)
-    # The ticks that the cluster has found no room for in the overlap queue. Within their step, they come last.
+    # The ticks that the cluster skipped because the overlap queue was full. The model handles them last in their step.
     overflow: set[int] = field(default_factory=set)
-    # By occurrence: the upstreams that stay out of it, and whether each had ended for good by then.
+    # By occurrence: the upstreams that will not run for it, and whether each had ended permanently by then.
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
 
     def __repr__(self) -> str:
@@ -102,7 +102,10 @@ class Job:
 
     @property
     def successor(self) -> "Job | None":
-        """The next holder of a single job's name that is still there. Its followers hear of this job's last runs."""
+        """The next existing job of this job's name, outside workflows.
+
+        Its downstreams get the outcomes of this job's last runs.
+        """
         successor = None if self.is_gone else self.replaced_by
         while successor and successor.is_gone:
             successor = successor.replaced_by
@@ -132,7 +135,7 @@ class Job:
 
     @property
     def unstarted(self) -> list[int]:
-        """The occurrences that an upstream's end has begun, and that have yet to start."""
+        """The occurrences that an upstream's outcome has created, and that have not started yet."""
         waiting = [key for key in self.outcomes if key not in self.decided and self.recurs != (key == ONCE)]
         return sorted(waiting + [one.time_ms for one in self.queued if self.upstreams])
 
@@ -147,13 +150,13 @@ class Job:
 
     @property
     def has_pending_run(self) -> bool:
-        """Whether a replaced workflow waits for this step's resume."""
+        """Whether a replaced workflow's retirement must wait until this paused step is resumed."""
         is_reached = self.unstarted if self.recurs else self.outcomes
         return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and is_reached)
 
     @property
     def is_suppressed(self) -> bool:
-        """Whether the ends of upstreams start nothing. The steps of a retired workflow finish its runs."""
+        """Whether upstream outcomes start nothing. The steps of a retired workflow still finish its runs."""
         return self.is_paused or (self.is_retired and not self.workflow)
 
     @property

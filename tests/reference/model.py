@@ -1,6 +1,6 @@
-"""The reference model of jobs and their executions, written from the manual. `deployments.py` adds the names.
+"""The reference model of jobs and executions, written from the manual. `deployments.py` adds names and workflows.
 
-Every method says what a call must do. A method that returns False says that the call must be refused.
+Each method specifies the effect of one call. A method returns False if the call must be refused.
 """
 
 from collections import Counter, deque
@@ -12,27 +12,29 @@ from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
 
 MISSED_AFTER_MS = 1_000
-# Successes that are reported together count as finished only after followers have heard of them all.
+# A pseudo outcome. Successes that are reported together count as finished only after downstreams have received them
+# all.
 _FINISHED = "finished"
-# Resumed jobs decide in the order of their resumes, which matters to an overlap policy that counts an earlier holder.
+# A pseudo outcome. Resumed jobs evaluate their rules in the order of the resumes, which matters to an overlap policy
+# that counts a predecessor.
 _RESUMED = "resumed"
 
 
 class Notification(NamedTuple):
-    """An end that followers have yet to hear."""
+    """An outcome that downstreams have not received yet."""
 
     job: Job
     time_ms: int
-    # None takes a failure back.
+    # None retracts a failure.
     end: str | None
-    # Whether it may begin an occurrence of a follower.
+    # Whether the outcome may create an occurrence of a downstream.
     may_begin: bool
-    # The number of the execution that has ended; 0 for an end without any.
+    # The number of the execution that has ended, or 0 for an outcome without an execution.
     number: int = 0
 
 
 def evaluate_rule(rule: str, ends: list[str | None]) -> str | None:
-    """Returns "started" or "unmet", or None while the rule waits. `ends` has an item for each upstream."""
+    """Returns "started" or "unmet", or None while the rule is undecided. `ends` has the outcome of each upstream."""
     have_ended = None not in ends
     is_met, is_unmet = {
         "ALL_SUCCESS": (set(ends) == {"succeeded"}, "failed" in ends or "skipped" in ends),
@@ -44,15 +46,18 @@ def evaluate_rule(rule: str, ends: list[str | None]) -> str | None:
 
 
 class Model:
+    """The expected state of all jobs and executions, with a method for each call, report and passage of time."""
+
     def __init__(self, now_ms: int) -> None:
         self.now_ms = now_ms
         self.jobs: dict[int, Job] = {}
         # Occurrences by namespace and outcome, as the metrics count them.
         self.counts: Counter[tuple[str, str]] = Counter()
-        # The steps of the workflow that a bulk action is ending. They decide nothing until it has passed them all.
+        # The steps of the workflow that a bulk action is ending. Their rules are not evaluated until it has processed
+        # all of them.
         self.spared: list[Job] = []
         self._notifications: deque[Notification] = deque()
-        # The news that was there before a deployment created this follower.
+        # Pairs of a new downstream and a notification that predates its creation, which it must not receive.
         self._too_early: list[tuple[Job, Notification]] = []
         # All executions, in the order of their numbers.
         self.started: list[Execution] = []
@@ -149,7 +154,7 @@ class Model:
         """Cancels a job by force. A job that has had its only run keeps the state of that run."""
         if job.is_cancelled:
             return
-        # Followers hear of the dropped occurrences only through the cancel.
+        # Downstreams learn of the dropped occurrences only through the cancel.
         self.drop_queued(job, notifies=False)
         for execution in job.unfinished:
             self._end(execution, "CANCELLED")
@@ -183,7 +188,7 @@ class Model:
         return execution.state in ("RUNNING", "CANCELLED")
 
     def cancel_due(self, job: Job) -> list[Execution]:
-        """Fires a job that waits behind a full queue, and cancels the executions that this gives."""
+        """Fires a job that is due behind a full queue, and cancels and returns the resulting executions."""
         known = len(job.executions)
         while job in self.due():
             self.fire(job)
@@ -211,8 +216,8 @@ class Model:
         execution.attempts += 1
 
     def report(self, executions: list[Execution], outcome: str) -> None:
-        """`outcome` is "success", "failure" or "permanent failure"."""
-        # Followers hear of the successes of one-offs first.
+        """Records a worker's report. `outcome` is "success", "failure" or "permanent failure"."""
+        # Downstreams receive the successes of one-off jobs first.
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
@@ -245,7 +250,7 @@ class Model:
                 one.deadline_ms = None
 
     def fire(self, job: Job) -> None:
-        """Settles the oldest due time of a job that its catch-up policy keeps."""
+        """Starts, queues or skips the job's oldest due occurrence that its catch-up policy keeps."""
         spec, time_ms = job.spec, job.next_ms
         if 0 < spec.max_runs <= job.fired:
             job.next_ms = None
@@ -269,7 +274,7 @@ class Model:
                 job.next_ms = None
 
     def propagate_all(self) -> None:
-        """Tells followers of every end, and cancels the retired jobs that have nothing left to do."""
+        """Propagates all outcomes to downstreams, and cancels the retiring jobs that have no work left."""
         while True:
             while self._notifications:
                 for job in self.present():
@@ -306,13 +311,13 @@ class Model:
         job.next_ms = None
 
     def would_overlap(self, job: Job) -> bool:
-        """Whether the overlap policy skips an occurrence that comes now."""
+        """Whether the overlap policy would skip an occurrence now."""
         if job.spec.overlap == "QUEUE":
             return len(job.queued) >= job.spec.overlap_limit
         return job.spec.overlap == "SKIP" and bool(job.overlapping)
 
     def _offer(self, execution: Execution) -> bool:
-        """Applies the overlap policy. Returns whether the occurrence has started or waits."""
+        """Applies the overlap policy. Returns whether the occurrence was started or queued."""
         job = execution.job
         if self.would_overlap(job):
             self.skip(job, execution.time_ms)
@@ -343,7 +348,7 @@ class Model:
     def _start_queued(self, job: Job) -> None:
         job.is_queue_paused &= bool(job.queued)
         while job.queued and not (job.overlapping or job.is_paused or job.is_queue_paused):
-            # A queued occurrence goes by the settings that its job has now.
+            # A queued occurrence uses its job's current settings.
             one = job.queued.pop(0)
             one.deadline_ms = self._deadline_ms(job, one.time_ms)
             if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
@@ -392,25 +397,27 @@ class Model:
         return any(notification[:2] == (job, time_ms) for notification in self._notifications)
 
     def ends(self, job: Job, key: int) -> list[str | None]:
-        """How each upstream has ended for an occurrence; None while it may still run."""
+        """Returns each upstream's outcome for an occurrence, or None for an upstream that may still run."""
         outcomes = job.outcomes.get(ONCE, {}) | job.outcomes.get(key, {})
         return [
             outcomes.get(one) or ("skipped" if self._will_not_run(one, key, job) else None) for one in job.upstreams
         ]
 
     def _will_not_run(self, job: Job, time_ms: int, downstream: Job) -> bool:
-        """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
+        """Whether a recurring job will have no execution for a tick, because it or its upstreams skipped it or are
+        gone.
+        """
         is_in_progress = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
         if not job.recurs or is_in_progress or self._has_pending_notification(job, time_ms):
             return False
         if job.is_cancelled:
-            # Followers hear of a cancel after the ends of the job's executions.
+            # Downstreams learn of a cancel after the outcomes of the job's executions.
             has_skipped = time_ms in job.skipped and not (job.is_gone or job.upstreams)
             return has_skipped or not any(notification.job is job for notification in self._notifications)
         if not job.upstreams:
             return time_ms in job.skipped
-        # A follower that came after this job's end for the tick has not heard of it. A finished occurrence is
-        # forgotten, so that follower goes by the jobs above.
+        # A downstream that was created after this job finished the tick has not received the outcome. A finished
+        # occurrence is forgotten, so that downstream consults this job's upstreams instead.
         if time_ms in job.decided and (
             job in downstream.exhausted_upstreams or (job.is_exhausted and not job.is_suppressed)
         ):
@@ -450,7 +457,7 @@ class Model:
             self._notifications.append(Notification(job, key, "failed", key not in job.revived))
 
     def _cancel_finished_retirees(self, among: Iterable[Job]) -> bool:
-        """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
+        """Cancels one retiring job or workflow whose work is done. Returns whether there was any."""
         for job in [job for job in among if job.is_retired and not (job.has_finished_retiring or job in self.spared)]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             if not any(

@@ -1,6 +1,7 @@
-"""One node without ports, threads or Raft: the real services, state machine and pumps, on a clock that the test moves.
+"""One node without ports, threads or Raft, on a clock that the test controls.
 
-The real client and the real command line reach it through `reachable`.
+The services, the state machine and the background loops are the real code. The real SDK and command line reach the node
+through `reachable`.
 """
 
 import asyncio
@@ -36,9 +37,9 @@ from raftsched.store import keys
 from tests.unit.api.support import LocalCore
 
 ADDRESS = "in-process:1"
-# A queue with so many ready executions is full: further due jobs wait unfired.
+# A queue with this many ready executions is full, and further due jobs stay unfired.
 READY_ENOUGH = 4
-# These keep their proportions, so a few jobs behave as thousands do.
+# Scaled-down backlog thresholds in their production proportions, so that a few jobs behave like thousands.
 SMALL_BACKLOGS = (
     (fire_loop, "READY_ENOUGH", READY_ENOUGH),
     (fire_loop, "READY_ENOUGH_SHARED", 4 * READY_ENOUGH),
@@ -59,7 +60,10 @@ _MOST_ROUNDS = 5_000
 
 
 class Node(LocalCore):
-    """A call returns once the work list and the bulk actions are through. Due jobs fire only in `run_until_idle`."""
+    """A node whose calls return only after dependency work and bulk actions finish.
+
+    Due jobs fire only in `run_until_idle`.
+    """
 
     def __init__(self, path: Path) -> None:
         super().__init__(path)
@@ -85,12 +89,12 @@ class Node(LocalCore):
     def monotonic(self) -> float:
         return self._monotonic_s
 
-    async def _tell(self) -> None:
+    async def _notify_waiters(self) -> None:
         self._run_loops(self._tick, self._step_bulk)
-        await super()._tell()
+        await super()._notify_waiters()
 
     def run_until_idle(self) -> None:
-        """Runs every pump until none has anything to do."""
+        """Runs all background loops until none has work left."""
         self._apply_tick()
         self._run_loops(self._tick, self._step_bulk, self._step_fire)
         self.machine.commit()
@@ -106,7 +110,7 @@ class Node(LocalCore):
             self._monotonic_s += 1.0
             if not any(step() for step in loops):
                 return
-        raise AssertionError("the pumps never come to rest")
+        raise AssertionError("the background loops never become idle")
 
     def _tick(self) -> bool:
         deadline_ms = self.machine.next_deadline_ms()
@@ -116,7 +120,7 @@ class Node(LocalCore):
         return True
 
     def _apply_tick(self) -> None:
-        """The deadlines of one instant pass in one entry, before followers hear of any."""
+        """Expires the deadlines of one instant in one entry, before any downstream is notified."""
         self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000)))
 
     def _step_bulk(self) -> bool:
@@ -133,7 +137,7 @@ class Node(LocalCore):
 
     @contextmanager
     def copy(self) -> Iterator["Node"]:
-        """A node with the same state, for commands whose effects are thrown away."""
+        """Yields a node with the same state, for commands whose effects are discarded."""
         path = self.path / "copy"
         (path / "state").mkdir(parents=True)
         self.machine.snapshot_to(path / "state" / "data.mdb")
@@ -152,7 +156,7 @@ class _Context(CallContext):
 
 
 class _Channel:
-    """Hands unary calls to a node's interceptor."""
+    """A fake gRPC channel that passes unary calls to a node's interceptor."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -168,11 +172,11 @@ class _Channel:
         return await self._node.calls.call(method, request, _Context("test", metadata, ""))
 
     async def close(self, _grace_s: float | None) -> None:
-        """Nothing is open."""
+        """Does nothing, since no connection is open."""
 
 
 class _Loop(asyncio.SelectorEventLoop):
-    """Stands in for the client's thread and for the services' thread pool."""
+    """Replaces the SDK's event loop thread and the services' thread pool."""
 
     def run_in_executor(self, _executor: Any, func: Callable[..., Any], *args: Any) -> Any:
         async def run() -> Any:
@@ -185,7 +189,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class Wire:
-    """Leads every client of this process to `node`."""
+    """Routes every client of this process to `node`."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -203,7 +207,7 @@ class Wire:
 
 @contextmanager
 def reachable(path: Path, constants: tuple[tuple[Any, str, int], ...]) -> Iterator[Wire]:
-    """Starts a node in the directory. `constants` replace those of the product meanwhile."""
+    """Starts a node in the directory. `constants` lists the (module, name, value) to patch while it runs."""
     with ExitStack() as stack:
         loop = _Loop()
         stack.callback(loop.close)

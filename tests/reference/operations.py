@@ -1,6 +1,7 @@
-"""The intentions of users, workers and time. Each draws its way in, makes its call, and tells the model.
+"""The random operations of users, workers and time that make up a trial.
 
-An intention that finds nothing to act on leaves the step's text empty.
+Each operation chooses an interface (SDK, command line or bulk action), calls the real node, and updates the model. An
+operation that finds nothing to act on leaves the step's text empty.
 """
 
 from collections.abc import Callable, Iterator
@@ -57,7 +58,7 @@ def create_workflow(world: World, step: Step) -> None:
 
 
 def deploy(world: World, step: Step) -> None:
-    """Edits the application's file, and applies it whole or ensures one resource of it."""
+    """Edits the application's file of resources, and applies the whole file or ensures one resource."""
     file, specs = world.files[step.namespace], Specs(step.rng, world.features)
     way = step.rng.choice(("ensure", "apply", "prune", "prune"))
     kinds = {job.spec.name: job.recurs for job in _jobs(world, step) if job.next_ms is not None or job.recurs}
@@ -70,13 +71,13 @@ def deploy(world: World, step: Step) -> None:
 
 
 def adopt(world: World, step: Step) -> None:
-    """Gives a free name to a workflow of either namespace."""
+    """Adopts an unnamed workflow under a free name. The call must be refused for a workflow of another namespace."""
     model = world.model
-    held = {number for ids_by_name in model.ids_by_name.values() for number in ids_by_name}
+    named = {number for ids in model.ids_by_name.values() for number in ids}
     nameless = [
         number
         for number in model.workflows
-        if number not in held and all(job.state in ("SCHEDULED", "BLOCKED") for job in model.steps(number))
+        if number not in named and all(job.state in ("SCHEDULED", "BLOCKED") for job in model.steps(number))
         if not any(job.is_gone for job in model.steps(number))
     ]
     free = [name for name in WORKFLOW_NAMES if not model.named((step.namespace, name))]
@@ -158,9 +159,9 @@ def change_jobs(world: World, step: Step) -> None:
 
 
 def _in_cluster_order(world: World, jobs: list[Job], verb: str, *, suppresses_workflows: bool) -> Iterator[Job]:
-    """Yields the jobs of a command, and lets followers act between two of its entries.
+    """Yields the jobs of a command in the cluster's order, and lets downstreams react between two log entries.
 
-    The manual leaves the order and the entries open, so both are taken from the feed.
+    The manual leaves the order and the split into entries open, so both are taken from the change feed.
     """
     model, entries = world.model, {}
     for event in world.new_events():
@@ -178,19 +179,22 @@ def _in_cluster_order(world: World, jobs: list[Job], verb: str, *, suppresses_wo
 
 
 def _change_earlier_steps(world: World, verb: str, job: Job) -> None:
-    """The pause or resume of a step reaches its namesakes in replaced workflows. A filter must match them itself."""
+    """Applies a step's pause or resume to its predecessors in replaced workflows. A bulk action does not do this."""
     for earlier in world.model.replaced_by(job.workflow) if verb in ("pause", "resume") else ():
         if earlier.step == job.step and not earlier.is_gone and earlier.state != "COMPLETED":
             getattr(world.model, verb)(earlier)
 
 
 def _has_changed(job: Job, state_before: str) -> bool:
-    """A retired job may count as paused already."""
+    """Whether the command has changed the job. A retired job may count as paused already."""
     return job.is_gone or (job.state != state_before and not (job.is_retired and job.is_paused))
 
 
 def _change_job(world: World, step: Step, verb: str, job: Job, key: int | str) -> bool:
-    """A cancel or delete by name also ends the work of the name's earlier holders."""
+    """Applies the command to the model, and returns whether it must be accepted.
+
+    A cancel or delete by name also cancels the name's predecessors.
+    """
     earlier = world.model.predecessors((step.namespace, key)) if step.ends else []
     step.targets, step.rule = step.targets + earlier, 7 if earlier else step.rule
     if (step.ends and job.is_running) or any(one.is_running for one in earlier):
@@ -224,7 +228,7 @@ def change_workflow(world: World, step: Step) -> None:
     if not (workflows := sorted({job.workflow for job in _jobs(world, step) if job.workflow})):
         return
     number = step.rng.choice(workflows)
-    names = [key for key, ids_by_name in model.ids_by_name.items() if ids_by_name[-1:] == [number]]
+    names = [key for key, ids in model.ids_by_name.items() if ids[-1:] == [number]]
     key = step.rng.choice([number, *(name for _, name in names if not model.jobs[number].is_retired)])
     step.text, step.targets, step.ends = f"workflow {verb} {key}", model.steps(number), verb in ("cancel", "delete")
     earlier = model.replaced_by(number) if key != number or verb in ("pause", "resume") else []
@@ -293,7 +297,7 @@ def change_executions(world: World, step: Step) -> None:
         for one in chosen:
             change(one)
             if "small steps" in world.features:
-                # Each item is a step of its own, and followers act between two steps.
+                # Each item is a separate bulk step, and downstreams react between two steps.
                 world.model.propagate_all()
         freed = {one.job for one in chosen}
         queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.predecessors))]
@@ -324,7 +328,7 @@ def change_executions(world: World, step: Step) -> None:
 
 
 def work(world: World, step: Step) -> None:
-    """Leases executions, and mostly reports their end at once."""
+    """Leases executions, and usually reports their outcome at once."""
     leased = world.node.lease(world.session, limit=step.rng.choice((1, 2, 4, 8)))
     if leased.executions:
         step.text = f"lease {[*leased.executions]} of jobs {[*leased.jobs]}"
@@ -380,7 +384,7 @@ def remove_history(world: World, step: Step) -> None:
     world.node.reclaim()
 
 
-# --- ways in ---
+# --- interfaces ---
 
 
 def _jobs(world: World, step: Step) -> list[Job]:
@@ -413,7 +417,9 @@ def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> Callab
 
 
 def _run(world: World, step: Step, line: str) -> None:
-    """The command may refuse some of its items; the comparison of the states shows whether it was right."""
+    """Runs a command line. It may refuse some items; the later comparison with the model shows whether that
+    was right.
+    """
     step.text = line
     code, output = world.wire.run(f"{line} --namespace {step.namespace}")
     if code == 2:
@@ -421,7 +427,7 @@ def _run(world: World, step: Step, line: str) -> None:
 
 
 Operation = Callable[[World, Step], None]
-# The weight of each intention, and the feature that it needs.
+# The weight of each operation, and the feature that a seed needs for it.
 OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     create_job: (4, "jobs"),
     create_backlog: (2, "backlogs"),

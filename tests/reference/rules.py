@@ -1,4 +1,7 @@
-"""The ten rules. `comparison.py` finds the breaches that leave a job in a wrong state; these checks find the rest."""
+"""The ten rules that a trial checks.
+
+`comparison.py` finds violations that leave a job in a wrong state, and this module finds the rest.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
@@ -19,8 +22,8 @@ RULES = {
     4: "No audit record shows a payload. Each change is in its namespace's trail. An occurrence counts once.",
     5: "A run is SUCCEEDED only if every step has succeeded. A run in which nothing more can start ends.",
     6: "UPSTREAM_FAILED can come back, so pauses, cancels and the feed reach it.",
-    7: "Replacing or pruning loses no owed work and starts nothing more. The name still reaches work and history.",
-    8: "Due jobs that have not fired count for turns, figures and commands.",
+    7: "Replacing or pruning loses no pending work and starts nothing more. The name still reaches work and history.",
+    8: "Due jobs that have not fired count for round-robin, figures and commands.",
     9: "An execution gets the right payload, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
 }
@@ -30,14 +33,14 @@ _MOST_LEASES_UNSERVED = 2
 
 
 def rule_for_missing(job: Job) -> int:
-    """The rule that a command breaks if it misses this job."""
+    """Returns the number of the rule that a command breaks if it misses this job."""
     if job.is_retired or (job.state == "COMPLETED" and job.unfinished):
         return 7
     return 6 if job.state == "UPSTREAM_FAILED" else 0
 
 
 def check_outcomes(outcomes: Mapping[str, str], results: Mapping[str, Ensured]) -> None:
-    """Rule 3: the call reports what it must have done."""
+    """Checks rule 3: an apply reports the outcomes that the model expects."""
     for name in sorted({*outcomes, *results}):
         reported = results[name].outcome if name in results else None
         if reported != outcomes.get(name):
@@ -45,7 +48,7 @@ def check_outcomes(outcomes: Mapping[str, str], results: Mapping[str, Ensured]) 
 
 
 def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
-    """Rule 9: the payloads and the upstreams' results of executions that a worker has just leased."""
+    """Checks rule 9: newly leased executions have the right payloads and upstream results."""
     upstreams = dict(leased.upstreams)
     for one, payload in zip(taken, leased.payloads, strict=True):
         if one.state != "WAITING":
@@ -59,7 +62,7 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
         for upstream, end in zip(one.job.upstreams, ends, strict=True):
             if end != "succeeded" or upstream in one.job.lost_results:
                 continue
-            # The success may be that of a job that the upstream has replaced.
+            # The success may belong to a predecessor of the upstream.
             source = world.model.started[
                 one.job.outcome_numbers[one.time_ms if upstream.recurs else ONCE, upstream] - 1
             ]
@@ -69,21 +72,24 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
 
 
 def check_round_robin(world: World, taken: list[Execution]) -> None:
-    """Rule 8: handlers take turns, also with jobs that are due and have not fired."""
+    """Checks rule 8: handlers are served round-robin, including those whose due jobs have not fired yet."""
     ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
     due = {job.spec.handler for job in world.model.due() if not job.recurs}
     served = {world.seen.executions[one.id].handler for one in taken}
     world.passed_over = {handler: world.passed_over.get(handler, 0) + 1 for handler in (ready | due) - served}
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
-            raise RuleBroken(8, f"the handler {handler} has had no turn in {leases} leases")
+            raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")
 
 
 # --- checks after a step ---
 
 
 def ending_starts_nothing(world: World, step: Step) -> Iterator[str]:
-    """A worker may take an execution that outlives its entry, even if the same command cancels it later."""
+    """Reports new executions of ended jobs.
+
+    A worker could lease one unless the entry that creates it also cancels it.
+    """
     ended = {job.id for job in step.targets if (job.is_cancelled or job.is_gone) and (step.ends or job.is_retired)}
     cancelled = {(one.index, one.execution_id) for one in world.seen.events if one.type == "EXECUTION_CANCELLED"}
     for event in world.seen.events:
@@ -100,12 +106,12 @@ def other_namespace_is_untouched(world: World, step: Step) -> Iterator[str]:
 
 
 def names_resolve_to_current_jobs(world: World, step: Step) -> Iterator[str]:
-    for (namespace, name), ids_by_name in world.model.ids_by_name.items() if step.rule == 3 else ():
+    for (namespace, name), ids in world.model.ids_by_name.items() if step.rule == 3 else ():
         jobs, client = world.model.named((namespace, name)), world.clients[namespace]
         if namespace == step.namespace and any(not job.is_gone and not job.is_retired for job in jobs):
             found = attempt(client.get_workflow if jobs[0].workflow else client.get, name)
-            if isinstance(found, RaftschedError) or found.id != ids_by_name[-1]:
-                yield f"the name {name} does not lead to {ids_by_name[-1]}"
+            if isinstance(found, RaftschedError) or found.id != ids[-1]:
+                yield f"the name {name} does not lead to {ids[-1]}"
 
 
 def records_are_true(world: World, step: Step) -> Iterator[str]:
@@ -124,10 +130,10 @@ def records_are_true(world: World, step: Step) -> Iterator[str]:
 
 def occurrences_count_once(world: World, _step: Step) -> Iterator[str]:
     counted: Counter[tuple[str, str]] = Counter()
-    for (namespace, outcome, _), series in world.node.machine.tally.occurrences.read(world.node.now_ms).items():
+    for (namespace, outcome, _), series in world.node.machine.job_metrics.occurrences.read(world.node.now_ms).items():
         counted[namespace, outcome] += sum(series.buckets)
     for event in world.seen.events:
-        # The manual leaves open whether a follower that ends with its upstream still records that upstream's end.
+        # The manual leaves open whether a downstream that ends with its upstream still records that upstream's outcome.
         job = world.model.jobs.get(event.job_id)
         if event.type == "JOB_SKIPPED" and job.upstreams and (job.is_retired or job.is_cancelled):
             world.model.counts[event.namespace, "skipped"] = counted[event.namespace, "skipped"]
@@ -149,7 +155,7 @@ def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:
             ends = {job: _end_in_run(job, time_ms) for job in steps}
             said = f"the run of workflow {workflow} for {run.scheduled_for:%T} is {run.state}"
             if run.state == "SUCCEEDED" and set(ends.values()) != {"SUCCEEDED"}:
-                yield f"{said}, but its steps went so: {ends}"
+                yield f"{said}, but its steps ended as: {ends}"
             is_open = any(end in ("WAITING", "RUNNING") or _may_start(job, time_ms) for job, end in ends.items())
             if run.state in ("RUNNING", "WAITING", "PAUSED") and not is_open:
                 yield f"{said}, but nothing more can start in it: {ends}"
@@ -179,15 +185,15 @@ def feed_shows_state_changes(world: World, _step: Step) -> Iterator[str]:
 
 def names_reach_history(world: World, step: Step) -> Iterator[str]:
     model = world.model
-    for key, ids_by_name in model.ids_by_name.items() if step.rule == 3 else ():
+    for key, ids in model.ids_by_name.items() if step.rule == 3 else ():
         jobs, client = model.named(key), world.clients[key[0]]
         if jobs and not jobs[0].workflow and not jobs[0].is_gone and jobs[0] in step.targets:
             for call in (client.explain, lambda name, client=client: [*client.executions(name)]):
                 if isinstance(error := attempt(call, key[1]), RaftschedError):
                     yield f"the name {key[1]} no longer finds {jobs[0]}: {error}"
-            earlier = {record.id for number in ids_by_name[-2:-1] for record in client.audit(number)}
+            earlier = {record.id for number in ids[-2:-1] for record in client.audit(number)}
             if earlier and not earlier <= {record.id for record in client.audit(key[1])}:
-                yield f"the trail of the name {key[1]} lacks records of job {ids_by_name[-2]}"
+                yield f"the trail of the name {key[1]} lacks records of job {ids[-2]}"
 
 
 def backlog_counts(world: World, _step: Step) -> Iterator[str]:
@@ -199,7 +205,7 @@ def backlog_counts(world: World, _step: Step) -> Iterator[str]:
 
 
 Check = Callable[[World, Step], Iterator[str]]
-# These checks read only events, so they hold even where the comparison fails.
+# Each check with its rule number. The FIRST checks read only events, so they run before the comparison, which may fail.
 FIRST: dict[Check, int] = {ending_starts_nothing: 1, other_namespace_is_untouched: 2}
 THEN: dict[Check, int] = {
     names_resolve_to_current_jobs: 3,

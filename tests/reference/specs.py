@@ -1,4 +1,4 @@
-"""Draws jobs, workflows and changes to an application's file."""
+"""Generates random jobs, workflows and edits of an application's file of resources."""
 
 import random
 from collections.abc import Mapping
@@ -19,11 +19,11 @@ from raftsched.client import (
 from tests.reference.deployments import Resource
 from tests.unit.api.support import START_MS
 
-# Every payload holds this word, and no audit record may.
+# Every payload contains this word, and no audit record may contain it.
 SECRET = "password"
 HANDLERS = ("mail", "report")
 LABELS = ("test", "prod")
-# A job follows only the names before its own. This order differs from that of the alphabet.
+# A job depends only on names earlier in this tuple. The order is deliberately not alphabetical.
 JOB_NAMES = ("b", "e", "a", "d", "c")
 WORKFLOW_NAMES = ("etl", "sync")
 _RULES = [rule for rule in DependencyRule if rule != DependencyRule.UNSPECIFIED]
@@ -33,7 +33,7 @@ _EACH_MINUTE = {"every": timedelta(minutes=1), "start": datetime.fromtimestamp(S
 
 
 class Specs:
-    """Draws only the settings that `features` names."""
+    """Generates random specs that use only the settings which `features` enables."""
 
     def __init__(self, rng: random.Random, features: frozenset[str]) -> None:
         self._rng, self._features = rng, features
@@ -58,7 +58,9 @@ class Specs:
         )
 
     def downstream(self, upstreams: list[Any], *, recurs: bool, name: str | None = None) -> JobSpec:
-        policy = self._rng.choice(_OVERLAPS) if recurs and self._draws("overlapping followers") else OverlapPolicy.ALLOW
+        policy = (
+            self._rng.choice(_OVERLAPS) if recurs and self._draws("overlapping downstreams") else OverlapPolicy.ALLOW
+        )
         overlap = self._overlap(policy) if recurs else {}
         return self._job(name=name, depends_on=upstreams, rule=self._rng.choice(_RULES), **overlap)
 
@@ -73,9 +75,9 @@ class Specs:
         return rng.sample(nodes, len(nodes))
 
     def edit(self, file: dict[str, Resource], kinds: Mapping[str, bool]) -> Resource | None:
-        """Makes one change to a file. Returns the resource, unless the change removes it.
+        """Makes one random change to a file. Returns the changed resource, or None if the change removes it.
 
-        `kinds` says of each job that is still to run whether it recurs. Such a job keeps its kind.
+        `kinds` maps the name of each job that is still to run to whether it recurs. Such a job keeps its kind.
         """
         rng = self._rng
         groups = [
@@ -101,7 +103,7 @@ class Specs:
         return file[name]
 
     def _listed_job(self, file: dict[str, Resource], name: str, recurs: bool) -> JobSpec:
-        """A name keeps its kind, one-off or recurring, for as long as the file has it."""
+        """Returns a new spec for the name. A name stays one-off or recurring for as long as the file contains it."""
         old = file.get(name)
         recurs = _recurs(file, name) if old else recurs
         earlier = [one for one in JOB_NAMES[: JOB_NAMES.index(name)] if one in file and _recurs(file, one) == recurs]
@@ -127,7 +129,7 @@ class Specs:
         return feature in self._features and self._rng.random() < 0.5
 
     def _some(self, names: list[str]) -> list[str]:
-        """Mostly the last name, so that chains grow long."""
+        """Returns a few of the names, preferring the last one so that dependency chains grow long."""
         return sorted({self._rng.choice([*names, names[-1]]) for _ in range(self._rng.randint(1, 3))})
 
 
@@ -136,14 +138,14 @@ def _recurs(file: dict[str, Resource], name: str) -> bool:
 
 
 def _remove(file: dict[str, Resource], name: str) -> None:
-    """Removes a resource with its followers."""
+    """Removes a resource and its downstreams."""
     file.pop(name, None)
     for downstream in [one.name for one in file.values() if name in getattr(one, "depends_on", ())]:
         _remove(file, downstream)
 
 
 def describe(resource: Resource | Node) -> str:
-    """The settings that matter, for the list of steps."""
+    """Describes the relevant settings of a resource, for the list of steps in a failure report."""
     if isinstance(resource, WorkflowSpec):
         adopted = f" adopting {resource.adopt_id}" if resource.adopt_id else ""
         return f"{resource.name}{adopted}[{'; '.join(map(describe, resource.nodes))}]"

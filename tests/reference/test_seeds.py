@@ -1,4 +1,4 @@
-"""The product agrees with its reference model for a few seeds, and a planted bug is found and told."""
+"""The product agrees with its reference model for a few seeds, and a mutant is detected and reported."""
 
 from collections import Counter
 
@@ -10,7 +10,7 @@ from tests.reference import trial
 from tests.reference.operations import OPERATIONS
 
 SEEDS = (*range(1, 7), 17, 18)
-# The first seed that shows the planted bug. The search goes on from here if the draws change.
+# The first seed that detects the mutant. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 3
 
 

@@ -1,4 +1,6 @@
-"""One seed: draws its features and steps, drives both sides, and checks the rules after each step."""
+"""Runs one trial: draws a seed's features and steps, drives the node and the model, and checks the rules after each
+step.
+"""
 
 import random
 import tempfile
@@ -13,8 +15,8 @@ from tests.reference.operations import OPERATIONS, Operation
 from tests.reference.world import NAMESPACES, RuleBroken, Step, World
 
 STEPS = 64
-# A seed has at least one feature of each of these pairs, and each other feature by its chance. Few features at a time
-# reach deeper states than all at once.
+# A seed has at least one feature of each pair, and each other feature with the probability below. A few features at a
+# time reach deeper states than all features at once.
 _PAIRS = (("schedules", "one-offs"), ("jobs", "workflows"))
 _CHANCES = {
     "deployments": 0.7,
@@ -26,7 +28,7 @@ _CHANCES = {
     "small steps": 0.5,
     "start deadlines": 0.3,
     "max_runs": 0.3,
-    "overlapping followers": 0.3,
+    "overlapping downstreams": 0.3,
     "two namespaces": 0.4,
 }
 _MEMORY = Path("/dev/shm")
@@ -50,7 +52,7 @@ class Outcome:
     seed: int
     # The first fault of each rule.
     faults: dict[int, Fault] = field(default_factory=dict)
-    # The number of steps of each intention.
+    # The number of steps of each operation.
     made: Counter[str] = field(default_factory=Counter)
 
 
@@ -61,7 +63,7 @@ def features_of(seed: int) -> frozenset[str]:
 
 
 def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
-    """Makes the steps with these numbers. A difference between the cluster and the model ends the trial."""
+    """Runs the seed's steps with these numbers. A difference between the cluster and the model ends the trial."""
     features, outcome, steps = features_of(seed), Outcome(seed), []
     constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_STEPS * ("small steps" in features)
     namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
@@ -76,7 +78,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
         world = World(wire, features)
         try:
             for number in numbers:
-                # Each step has draws of its own, so that `shrink` can leave out the others.
+                # Each step has its own random generator, so that `shrink` can omit other steps.
                 rng = random.Random(f"step {seed} {number}")
                 steps.append(Step(rng, rng.choice(namespaces)))
                 outcome.made[_make(world, steps[-1]).__name__] += 1
@@ -90,7 +92,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
 
 
 def _make(world: World, step: Step) -> Operation:
-    """Draws intentions until one finds something to act on."""
+    """Draws operations until one finds something to act on, and returns that operation."""
     weights = {one: weight for one, (weight, feature) in OPERATIONS.items() if feature in (None, *world.features)}
     world.move_clock(world.node.now_ms + 10)
     while not step.text:
@@ -109,7 +111,7 @@ def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
 
 
 def shrink(fault: Fault) -> Fault:
-    """Leaves out steps for as long as the seed still breaks the same rule."""
+    """Omits steps for as long as the seed still breaks the same rule."""
     numbers = [*range(len(fault.steps))]
     size = len(numbers) // 2
     while size:

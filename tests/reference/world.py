@@ -1,4 +1,4 @@
-"""The two sides of one trial, the cluster and the model, and the cluster's state as callers see it."""
+"""The shared state of one trial: the real node, the model, and snapshots of what the API shows."""
 
 import random
 from collections.abc import Callable
@@ -15,7 +15,7 @@ NAMESPACES = ("default", "staging")
 
 
 class RuleBroken(Exception):
-    """A rule does not hold. Rule 0 stands for any other difference between the cluster and the model."""
+    """A rule is violated. Rule 0 covers any other difference between the cluster and the model."""
 
     def __init__(self, rule: int, text: str) -> None:
         super().__init__(text)
@@ -24,7 +24,10 @@ class RuleBroken(Exception):
 
 @dataclass
 class Step:
-    """One intention. It fills this in before its call, so that a failure can be told."""
+    """The record of one operation.
+
+    The operation fills it in before its call, so that a failure report can describe it.
+    """
 
     rng: random.Random
     namespace: str
@@ -41,7 +44,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Seen:
-    """All jobs and executions by their ids, and the events since the last look."""
+    """A snapshot of all jobs and executions by id, with the events since the previous snapshot."""
 
     jobs: dict[int, Job]
     executions: dict[int, Execution]
@@ -50,6 +53,11 @@ class Seen:
 
 
 class World:
+    """The real node, its clients and the model.
+
+    `before` and `seen` are the snapshots before and after the current step.
+    """
+
     def __init__(self, wire: Wire, features: frozenset[str]) -> None:
         self.wire, self.node, self.features = wire, wire.node, features
         self.session = self.node.open()
@@ -60,10 +68,10 @@ class World:
         self.files: dict[str, dict[str, Resource]] = {namespace: {} for namespace in NAMESPACES}
         # The fencing tokens of the running executions.
         self.tokens: dict[int, int] = {}
-        # By handler: the leases in a row that have left out its waiting work.
+        # By handler: the number of consecutive leases that have passed over its waiting work.
         self.passed_over: dict[str, int] = {}
         self.newest_record = 0
-        # Questions to `why` whose advice has been followed.
+        # The (command, reason, job state) of each advice from `why` that has already been run.
         self.advised: set[object] = set()
         self._index = 0
         self.before = self.seen = Seen({}, {}, [])
@@ -81,7 +89,7 @@ class World:
         self._index = self.seen.index
 
     def peek(self) -> Seen:
-        """The state that the next look will find, if nothing happens until then."""
+        """Returns a snapshot of the current state, without consuming its events."""
         batch = self.new_events()
         jobs = {job.id: job for job in self.client.list(namespace="*", page_size=1_000)}
         executions = {one.id: one for one in self.client.find_executions(namespace="*", page_size=1_000)}
@@ -89,7 +97,7 @@ class World:
 
 
 def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-    """Returns the answer, or the error if the call is refused."""
+    """Returns the response, or the error if the call is refused."""
     try:
         return call(*arguments, **named)
     except RaftschedError as error:
@@ -99,7 +107,10 @@ def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
 
 
 def expect(response: Any, is_accepted: bool | None, rule: int) -> bool:
-    """Compares an answer of `attempt` with the model's, where None allows both. Returns whether it was accepted."""
+    """Checks a result of `attempt` against the model's `is_accepted`, where None allows both.
+
+    Returns whether it was accepted.
+    """
     if isinstance(response, RaftschedError) == is_accepted:
         raise RuleBroken(rule, f"the call was refused: {response}" if is_accepted else "the call must be refused")
     return not isinstance(response, RaftschedError)
