@@ -75,7 +75,7 @@ def test_every_peer_is_pinned_to_one_version() -> None:
             assert "==" in package or "@" in package, package
 
 
-def test_starts_that_workers_noted_are_counted_and_read(tmp_path: Path) -> None:
+def test_recorded_starts_are_counted_and_read(tmp_path: Path) -> None:
     notes = Path(packages.__file__).parent / "scripts" / "start_log.py"
     assert notes.exists()
     (tmp_path / "1.starts").write_bytes(b"\0" * 16)

@@ -92,7 +92,7 @@ def test_pages_in_use_and_free_ones_make_up_the_file(tmp_path: Path) -> None:
     assert pages.page_bytes * (pages.used + pages.free) <= (environment / "data.mdb").stat().st_size
 
 
-def test_every_second_has_as_many_recurring_jobs() -> None:
+def test_every_second_has_the_same_number_of_recurring_jobs() -> None:
     seconds = [0] * 60
     for request in cron_batches(6_000, 10):
         for second in request.jobs[0].cron.expression.split()[0].split(","):
@@ -100,7 +100,7 @@ def test_every_second_has_as_many_recurring_jobs() -> None:
     assert seconds == [6_000] * 60
 
 
-def test_an_occurrence_without_a_start_is_missed() -> None:
+def test_an_occurrence_without_a_start_counts_as_missing() -> None:
     scheduled_ms = np.array([1_000, 1_000, 2_000, 3_000, 2_500])
     assert count_missing(scheduled_ms, 1_000, 3_000, 2, [2_500]) == 1
 

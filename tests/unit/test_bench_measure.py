@@ -42,7 +42,7 @@ def test_processor_time_of_this_process_is_seen() -> None:
     assert 0.05 < read_process(os.getpid()).cpu_s - before.cpu_s < 5.0
 
 
-def test_starts_are_read_as_they_were_noted(tmp_path: Path, monkeypatch) -> None:  # type: ignore[no-untyped-def]
+def test_recorded_starts_are_read_back(tmp_path: Path, monkeypatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv(DIRECTORY_VARIABLE, str(tmp_path))
     for execution in (3, 1, 2):
         worker_log.record_start(execution)

@@ -25,7 +25,7 @@ ACK = "apply_ack (raftsched/state/commands/acknowledge.py:55)"
 GET_MANY = "Writer.get_many (raftsched/store/writer.py:47)"
 
 
-def test_a_spread_is_of_values_that_occurred() -> None:
+def test_percentiles_of_an_array_are_not_interpolated() -> None:
     assert percentiles(np.arange(100, 0, -1)) == {"p50": 50.0, "p99": 99.0, "max": 100.0}
     assert math.isnan(percentiles(np.empty(0))["p50"])
 
@@ -41,7 +41,7 @@ def test_starts_in_the_order_of_their_ids_are_not_displaced() -> None:
     assert order["overtaken_by_ms"]["max"] == 0.0
 
 
-def test_the_oldest_started_last_is_displaced_by_all_others() -> None:
+def test_the_oldest_execution_has_the_largest_displacement_if_it_starts_last() -> None:
     order = start_order(np.array([1, 2, 3, 4]), np.array([40.0, 10.0, 20.0, 30.0]))
     assert order["displacement"]["max"] == 3.0
     assert order["overtaken_by_ms"]["max"] == 30.0
@@ -104,7 +104,7 @@ def test_a_stack_counts_to_its_innermost_known_stage(frames: list[str], stage: s
     assert (stage_of(frames), kind_of(frames)) == (stage, kind)
 
 
-def test_a_thread_that_waits_for_a_lock_or_the_network_is_not_at_work() -> None:
+def test_a_thread_blocked_on_a_lock_or_the_network_counts_as_waiting() -> None:
     assert is_waiting(["select (selectors.py:468)", "epoll_wait (libc.so.6)"])
     assert is_waiting([CORE, "get (queue.py:1)", "PyThread_acquire_lock_timed (libpython3.11.so)", "0x7f (libc.so.6)"])
     assert not is_waiting([CORE, ACK])
