@@ -1,1 +1,4 @@
-"""Benchmarks: what raftsched does in a second, how late, and at what cost. See docs/benchmarks.md."""
+"""Benchmarks of raftsched's throughput, latency and resource use.
+
+docs/benchmarks.md has the results, and docs/benchmark-methods.md explains the programs.
+"""

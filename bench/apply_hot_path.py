@@ -1,7 +1,9 @@
-"""CPU time of the state machine per execution: Create, Fire, Lease and Ack on one machine, without Raft or gRPC.
+"""Measures the state machine's CPU time per execution for the Create, Fire, Lease and Ack commands.
 
-Run `python bench/apply_hot_path.py` (a few seconds); prints one JSON object per case, times in microseconds of this
-process's CPU per job or execution.
+    python bench/apply_hot_path.py [--case NAME] [--profile]
+
+The program drives one state machine directly, without Raft or gRPC, and takes a few seconds. It prints one JSON object
+per case. The times under `us` are microseconds of CPU time per job or execution.
 """
 
 import argparse
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 START_MS = 1_800_000_000_000
 NODE = 1
 QUEUE = "default"
-# Executions that are ready while workers have enough to do.
+# The number of executions to keep ready ahead of leasing, as a node does while its workers are busy.
 FIRED_AHEAD = 24_000
 CASES = {
     "one_off": {},
@@ -44,7 +46,7 @@ CASES = {
 
 
 def open_machine(directory: Path) -> Machine:
-    """A machine at the highest level, at which clusters run."""
+    """Opens a state machine and raises it to the highest level (feature version), at which real clusters run."""
     machine = Machine(Store(directory), node_id=NODE)
     for level in range(machine.level + 1, levels.HIGHEST + 1):
         command = command_pb2.Command(set_level={"level": level, "release": levels.RELEASE_OF_LEVEL[level]})
@@ -54,7 +56,10 @@ def open_machine(directory: Path) -> Machine:
 
 
 class Bench:
-    """One machine, driven entry by entry; commits as a node under load does."""
+    """Applies log entries to one state machine, and adds up their CPU time by stage.
+
+    Commits the store after every `commit_every` operations, like a node under load.
+    """
 
     def __init__(self, directory: Path, commit_every: int) -> None:
         self.machine = open_machine(directory)
@@ -148,7 +153,7 @@ def run(jobs: int, batch: int, commit_every: int, settings: dict[str, object]) -
 
 
 def drain(bench: Bench, session: int, jobs: int, batch: int) -> None:
-    """Fires, leases and acknowledges in turn, as the pumps do, and fires as far ahead."""
+    """Runs `jobs` executions by repeating Fire, Lease and Ack, in the pattern of a node's background loops."""
     done = fired = 0
     fire = command_pb2.Fire(shards=range(32), limit=batch)
     lease = command_pb2.Lease(session=session, queues=[QUEUE], limit=batch, payload_bytes_limit=1 << 20)
@@ -173,7 +178,11 @@ def drain(bench: Bench, session: int, jobs: int, batch: int) -> None:
 
 
 def profiler() -> "cProfile.Profile":
-    """Python's own. Run as a script, this directory comes first, and its profile.py would be taken for Python's."""
+    """Returns a cProfile profiler.
+
+    When this file runs as a script, bench/ is first on sys.path, and bench/profile.py would shadow the standard
+    `profile` module that cProfile imports. So this function removes bench/ from the path first.
+    """
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() != Path(__file__).resolve().parent]
     import cProfile
 
@@ -187,12 +196,12 @@ def print_profile(profile: "cProfile.Profile") -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=100_000)
     parser.add_argument("--batch", type=int, default=1_500, help="executions per command")
     parser.add_argument("--commit-every", type=int, default=100_000, help="operations between commits of the store")
-    parser.add_argument("--case", choices=CASES, action="append", help="all when not given; may be repeated")
-    parser.add_argument("--profile", action="store_true", help="print where the time goes")
+    parser.add_argument("--case", choices=CASES, action="append", help="case to run; may be repeated (all)")
+    parser.add_argument("--profile", action="store_true", help="print a cProfile report")
     arguments = parser.parse_args()
     for case in arguments.case or CASES:
         profile = profiler() if arguments.profile else None

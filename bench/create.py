@@ -1,8 +1,15 @@
-"""Creating jobs: how long one durable create takes, how many a second many callers get, and how fast batches are.
+"""Measures job creation: the latency of one create, and the throughput of concurrent callers and of batches.
 
     python -m bench.create [--creates 2000] [--callers 64] [--seconds 10] [--batch-jobs 500000] [--nodes 3]
 
-Every create is confirmed when a quorum has it on disk. See docs/benchmark-methods.md.
+A create returns when a quorum has the job on disk. The exit code is 1 if a target under `aims` was missed.
+
+Output fields:
+* one_client_ms: the latency of one CreateJob call at a time, at the leader and at a follower, which forwards it.
+* callers: coroutines that share one SDK client. Each creates one job after another, and the client batches their
+  concurrent requests.
+* connections: the same number of callers, each with a separate connection, spread over the nodes.
+* batch: jobs that are created in batches, as in bench.hot_bucket.
 """
 
 import argparse
@@ -41,7 +48,7 @@ BATCH_AIM_PER_S = 50_000
 
 
 async def many_callers(addresses: Sequence[str], callers: int, seconds: float) -> list[float]:
-    """All share one client of the SDK, and each creates one job after the other; how long each create took, in ms."""
+    """Runs concurrent callers that share one SDK client and create jobs in a loop. Returns each latency in ms."""
     durations: list[float] = []
     later = datetime.now(UTC) + timedelta(milliseconds=LATER_MS)
 
@@ -57,7 +64,7 @@ async def many_callers(addresses: Sequence[str], callers: int, seconds: float) -
 
 
 async def many_connections(addresses: Sequence[str], connections: int, seconds: float) -> list[float]:
-    """As many_callers, but each with a connection of its own, to the nodes in turn, as clients in many processes."""
+    """Like `many_callers`, but each caller has a separate connection, as clients in separate processes would."""
     durations: list[float] = []
     job = job_due_at(now_ms() + LATER_MS)
 
@@ -76,7 +83,7 @@ async def many_connections(addresses: Sequence[str], connections: int, seconds: 
 
 
 def batch_create(cluster: Cluster, jobs: int, creators: int) -> dict[str, Any]:
-    """Plain one-offs, far from due, in batches over all nodes."""
+    """Creates one-off jobs that are due in a month, in batches through all nodes. Returns the rate and CPU cost."""
     plain = hot_bucket.parse([f"--jobs={jobs}", f"--creators={creators}"])
     before = take_snapshot(cluster)
     _, seconds = create_jobs(cluster, plain, now_ms() + LATER_MS)
@@ -126,15 +133,13 @@ def run(arguments: argparse.Namespace, directory: Path) -> dict[str, Any]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--creates", type=int, default=2_000, help="single creates to time at each of two nodes")
-    parser.add_argument(
-        "--callers", type=int, default=64, help="at once, of one client and with a connection each (64)"
-    )
-    parser.add_argument("--seconds", type=float, default=10.0, help="how long each of both creates (10)")
+    parser.add_argument("--callers", type=int, default=64, help="concurrent callers, in both concurrent phases (64)")
+    parser.add_argument("--seconds", type=float, default=10.0, help="length of each concurrent phase (10)")
     parser.add_argument("--batch-jobs", type=int, default=500_000)
     parser.add_argument("--creators", type=int, default=3, help="concurrent batch creates (3)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")
+    parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
+    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON result (bench/results)")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-create-", dir=arguments.data) as directory:
         result = run(arguments, Path(directory))

@@ -1,9 +1,23 @@
-"""The leader is killed again and again at random moments under load: how long nothing is dispatched, and what is lost.
+"""Measures failover: kills the leader repeatedly under load, and reports the pause in dispatching and any lost runs.
 
     python -m bench.failover [--kills 50]
 
-Real nodes, real workers, kill -9. Jobs come due every few milliseconds, others are created due now, some recur every
-second. The killed node is restarted and has caught up before the next kill. See docs/benchmark-methods.md.
+The nodes and workers are real processes, and the leader gets SIGKILL at random moments. Each killed node restarts and
+catches up before the next kill. The exit code is 1 if a target was missed.
+
+Output fields:
+* first_dispatch_after_kill_ms: the time until the first start of an execution that came due after the kill.
+* new_leader_after_kill_ms: the time until another node reports that it is the leader and has a quorum.
+* whole_after_kill_ms: the time until the killed node has restarted and caught up. Most of it is Python's startup.
+* create_ms: the latency of a create, for a client that retries on any node with the same request id.
+* create_errors: that client's failed attempts, by gRPC status.
+* targets: the number of occurrences that had to run.
+* runs: the number of handler calls.
+* lost: occurrences that did not run within 20 s. Must be 0.
+* unexpected, findings: the number of other violations, such as early runs, double completions and unknown jobs, and the
+  text of the first 20 violations. The number must be 0.
+* duplicates: handler calls beyond the first for each occurrence. Only lost leases may cause them.
+* leases_in_flight_at_kills: the executions that were leased at the kills, which is the limit for `duplicates`.
 """
 
 import argparse
@@ -35,19 +49,19 @@ DISPATCH_P50_AIM_MS = 1_500.0
 DISPATCH_P99_AIM_MS = 3_000.0
 
 RECURRING = 5
-# Accepted long before they are due, so that what delays them is their dispatch alone.
+# These jobs are created long before they are due, so their start delay measures dispatching and not creation.
 DUE_EVERY_MS = 20
 ACCEPTED_AHEAD_MS = 8_000
 AHEAD_BATCH_MS = 1_000
-# Between creates of jobs that are due now.
+# The interval between creates of jobs that are due immediately.
 CREATE_EVERY_S = 0.05
-# From when the cluster is whole to the next kill, at random.
+# The range of the random delay between the cluster's recovery and the next kill.
 MIN_KILL_DELAY_S = 0.3
 MAX_KILL_DELAY_S = 2.5
 
 
 class Load:
-    """Work for a cluster, until it is stopped. Creates are timed, retries included."""
+    """Creates jobs from background threads. `create_ms` collects the latency of single creates, including retries."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -88,13 +102,13 @@ class Load:
 
 
 def leases_in_flight(cluster: Cluster) -> int:
-    """Leased executions, as any node last said."""
+    """Returns the number of leased executions: the highest count that any node reports."""
     counts = [sum(worker.leased for worker in status.workers) for status in cluster.statuses().values()]
     return max(counts, default=0)
 
 
 def wait_caught_up(cluster: Cluster, number: int) -> None:
-    """Waits until the node has applied all that any node had when it was asked first."""
+    """Waits until node `number` has applied every entry that any node had applied at the start of this call."""
     goal = max(status.applied_index for status in cluster.statuses().values())
 
     def reached() -> bool:
@@ -105,8 +119,8 @@ def wait_caught_up(cluster: Cluster, number: int) -> None:
 
 
 def kill_leader(cluster: Cluster, rng: random.Random) -> dict[str, int]:
-    """Once, at a random moment; returns when the cluster is whole again."""
-    sleep_while("peace before the next kill", rng.uniform(MIN_KILL_DELAY_S, MAX_KILL_DELAY_S))
+    """Kills the leader after a random delay, restarts it, and waits until it has caught up. Returns the timings."""
+    sleep_while("the delay before the next kill", rng.uniform(MIN_KILL_DELAY_S, MAX_KILL_DELAY_S))
     leader = cluster.leader()
     in_flight = leases_in_flight(cluster)
     killed_ms = now_ms()
@@ -126,12 +140,12 @@ def kill_leader(cluster: Cluster, rng: random.Random) -> dict[str, int]:
 
 
 def first_dispatches_ms(runs: Sequence[Run], killed_ms: Sequence[int]) -> list[int]:
-    """For each kill, how long after it the first execution started that came due after it."""
+    """Returns, for each kill, the time until the first start of an execution that came due after the kill."""
     scheduled = sorted((run.scheduled_for_ms, run.started_ms) for run in runs if run.scheduled_for_ms is not None)
     result = []
     for moment_ms in killed_ms:
         after = scheduled[bisect_right(scheduled, (moment_ms, sys.maxsize)) :]
-        # What comes due later than the earliest start so far cannot have started earlier.
+        # The scan can stop early: an execution that is due after the earliest start so far cannot have started sooner.
         first = sys.maxsize
         for due_ms, started_ms in after:
             if due_ms >= first:
@@ -153,7 +167,7 @@ def run(kills: int, workers: int, seed: int, directory: Path) -> dict[str, Any]:
         with load.running():
             done = [kill_leader(cluster, rng) for _ in range(kills)]
         failed_creates = dict(cluster.api.retried)
-        until(ledger.one_offs_done, "every one-off has run to its end", 60.0, every_s=1.0)
+        until(ledger.one_offs_done, "every one-off job has finished", 60.0, every_s=1.0)
         ledger.cancel_recurring()
         cluster.wait_drained()
         report = ledger.report(ALLOWANCE_MS)
@@ -177,7 +191,7 @@ def run(kills: int, workers: int, seed: int, directory: Path) -> dict[str, Any]:
 
 
 def verdict(report: Report, in_flight: int) -> dict[str, Any]:
-    """What the checker found."""
+    """Converts the report of the correctness checker into output fields."""
     kinds = Counter(finding.kind for finding in report.findings)
     lost = kinds.pop(Kind.UNMATCHED_TARGET, 0)
     return {
@@ -195,7 +209,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kills", type=int, default=50)
     parser.add_argument("--workers", type=int, default=2, help="worker processes (2)")
-    parser.add_argument("--seed", type=int, default=1, help="decides when to kill (1)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed for the kill times (1)")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-failover-") as directory:
         result = run(arguments.kills, arguments.workers, arguments.seed, Path(directory))

@@ -1,6 +1,8 @@
-"""Simulates namespaces on several clusters, and prints the tables of docs/growing.md: `python -m bench.growing`.
+"""Simulates the placement of namespaces on many clusters, and prints the tables of docs/growing.md.
 
-A cluster is modelled as a queue that is served at a fixed rate. No node runs.
+    python -m bench.growing
+
+Each cluster is modelled as a queue with a fixed service rate. No real node runs.
 """
 
 import heapq
@@ -12,22 +14,23 @@ from statistics import median
 JOBS = 10_000_000_000
 EXECUTIONS_PER_S = 1_000_000
 NAMESPACES = 10_000
-# Mixed jobs, on a core for each node.
+# The planned rate of one cluster for the mixed workload, if each node has a core to itself.
 CLUSTER_PER_S = 24_000
 CLUSTER_JOBS = 100_000_000
 CLUSTERS = 128
-# Larger namespaces are split into parts of at most this share of everything.
+# `split` divides a namespace into parts that each have at most this fraction of all jobs and of all executions.
 LARGEST_SHARE = 0.002
+# The fraction of all jobs that come due in the burst at midnight.
 MIDNIGHT_SHARE = 0.1
 SEEDS = range(5)
 
-# The shares of all jobs, and of all executions, that a namespace or a cluster has.
+# The load of a namespace or cluster: its fraction of all jobs, and its fraction of all executions.
 Load = tuple[float, float]
 Placement = Callable[[Sequence[Load], random.Random], list[Load]]
 
 
 def namespaces(rng: random.Random) -> list[Load]:
-    """Sizes follow Zipf's law, and some namespaces run their jobs far more often than others."""
+    """Returns random namespaces. Their sizes follow Zipf's law, and their runs per job vary by a factor of ten."""
     sizes = [1 / rank for rank in range(1, NAMESPACES + 1)]
     rates = [size * 10 ** rng.uniform(-0.5, 0.5) for size in sizes]
     all_sizes, all_rates = sum(sizes), sum(rates)
@@ -43,7 +46,7 @@ def split(loads: Iterable[Load]) -> list[Load]:
 
 
 def by_hash(loads: Sequence[Load], rng: random.Random) -> list[Load]:
-    """A good hash of the name is a random choice."""
+    """Places each namespace on a random cluster, which models a hash of its name. Returns the clusters' loads."""
     clusters = [(0.0, 0.0)] * CLUSTERS
     for jobs, rate in loads:
         chosen = rng.randrange(CLUSTERS)
@@ -52,7 +55,7 @@ def by_hash(loads: Sequence[Load], rng: random.Random) -> list[Load]:
 
 
 def by_directory(loads: Sequence[Load], rng: random.Random) -> list[Load]:
-    """Namespaces arrive in random order, and each goes to the cluster with the fewest jobs."""
+    """Places the namespaces in random order, each on the cluster with the fewest jobs. Returns the clusters' loads."""
     clusters = [(0.0, 0.0)] * CLUSTERS
     for jobs, rate in rng.sample(loads, len(loads)):
         heapq.heapreplace(clusters, (clusters[0][0] + jobs, clusters[0][1] + rate))
@@ -60,12 +63,15 @@ def by_directory(loads: Sequence[Load], rng: random.Random) -> list[Load]:
 
 
 def fleets(place: Placement, *, splits: bool) -> list[list[Load]]:
-    """The clusters of each seed."""
+    """Runs the placement once for each random seed, and returns the clusters' loads of each run."""
     return [place(split(namespaces(rng)) if splits else namespaces(rng), rng) for rng in map(random.Random, SEEDS)]
 
 
 def longest_wait_s(cluster: Load, jitter_s: int) -> float:
-    """The burst arrives evenly, on top of the usual work, so the backlog is largest at the end of the jitter."""
+    """Returns the longest queueing delay when MIDNIGHT_SHARE of the cluster's jobs come due within `jitter_s`.
+
+    The burst arrives at a constant rate on top of the usual work, so the backlog peaks at the end of the jitter window.
+    """
     jobs, rate = cluster
     backlog = jobs * JOBS * MIDNIGHT_SHARE - (CLUSTER_PER_S - rate * EXECUTIONS_PER_S) * jitter_s
     return max(0.0, backlog / CLUSTER_PER_S)

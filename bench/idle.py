@@ -1,4 +1,10 @@
-"""How much CPU a cluster without work uses: `python -m bench.idle [--registered N]`. Exit code 1 above the bound."""
+"""Measures the CPU use of an idle cluster.
+
+    python -m bench.idle [--registered N] [--workers N]
+
+`percent_of_a_core` is each process's user and system time. The exit code is 1 if all nodes together use `bound_percent`
+of a core or more.
+"""
 
 import argparse
 import json
@@ -12,14 +18,14 @@ from bench.support.machine import describe_run
 from bench.support.measure import take_snapshot, used_between
 from tests.cluster.harness import Cluster
 
-# Of one core, all nodes together.
+# The limit for all nodes together, in percent of one core.
 BOUND_PERCENT = 2.0
 WARM_UP_S = 5.0
 LATER_MS = 30 * 86_400_000
 
 
 def idle_percent(cluster: Cluster, seconds: float) -> dict[str, float]:
-    """CPU of each process in percent of one core, over so many seconds."""
+    """Waits for `seconds`, and returns each process's CPU use during that time, in percent of one core."""
     before, began = take_snapshot(cluster), time.monotonic()
     time.sleep(seconds)
     after, ended = take_snapshot(cluster), time.monotonic()
@@ -27,7 +33,7 @@ def idle_percent(cluster: Cluster, seconds: float) -> dict[str, float]:
 
 
 def register(cluster: Cluster, jobs: int, directory: Path) -> None:
-    """Gives every node the same registry, none of which is due for a month."""
+    """Preloads every node's store with the same jobs, none of which is due for a month."""
     registry = Registry(directory)
     try:
         registry.add(jobs, later_ms=registry.now_ms + LATER_MS)
@@ -37,13 +43,13 @@ def register(cluster: Cluster, jobs: int, directory: Path) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=20.0, help="how long to measure (20)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
-    parser.add_argument("--workers", type=int, default=0, help="idle workers beside them (0)")
+    parser.add_argument("--workers", type=int, default=0, help="idle workers to connect (0)")
     parser.add_argument("--registered", type=int, default=0, help="jobs that are registered and not due (0)")
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
+    parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
+    parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-idle-", dir=arguments.data) as directory:
         cluster = Cluster(

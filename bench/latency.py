@@ -1,6 +1,13 @@
-"""Latency on a cluster with nothing else to do: one durable create after the other, and from due to started.
+"""Measures the latency of single creates and of job starts on an otherwise idle cluster.
 
-python -m bench.latency [--creates 500] [--starts 200]
+    python -m bench.latency [--creates 500] [--starts 200]
+
+The exit code is 1 if a target (`aim_p50`, `aim_p99`) was missed, or if a job did not run exactly once.
+
+Output fields:
+* create_ms: the latency of one CreateJob call at a time, at the leader and at a follower, which forwards it.
+* start_after_due_ms: the time from a job's `run_at` to its handler call.
+* early_starts: handler calls before `run_at`.
 """
 
 import argparse
@@ -31,7 +38,7 @@ def job_due_at(time_ms: int) -> job_pb2.Job:
 
 
 def create_latencies_ms(node: Node, count: int) -> list[float]:
-    """Each create begins when the one before is confirmed."""
+    """Creates `count` jobs one at a time, and returns the latency of each create."""
     far_ms = now_ms() + 30 * 86_400_000
     latencies = []
     for _ in range(count):
@@ -43,7 +50,7 @@ def create_latencies_ms(node: Node, count: int) -> list[float]:
 
 
 def schedule_starts(cluster: Cluster, count: int) -> dict[int, int]:
-    """One job every 50 ms or so, each due two seconds after; returns job ids with their due times in ms."""
+    """Creates a job about every 50 ms, each due two seconds later. Returns the due times in ms by job id."""
     due_ms: dict[int, int] = {}
     for _ in range(count):
         time_ms = now_ms() + 2_000 + random.randrange(50)
@@ -60,7 +67,7 @@ def start_delays_ms(cluster: Cluster, due_ms: dict[int, int]) -> list[float]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--creates", type=int, default=500, help="creates to time at each of leader and follower (500)")
     parser.add_argument("--starts", type=int, default=200, help="jobs whose start is timed (200)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))

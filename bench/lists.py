@@ -1,6 +1,13 @@
-"""Measures the first page of each list in a large store, and the price of the execution index in a hot bucket.
+"""Measures the first page of every List call on a large store, and the cost of maintaining the execution index.
 
-python -m bench.lists --jobs 10000000 --executions 100000000
+    python -m bench.lists --jobs 10000000 --executions 100000000
+
+Output fields:
+* first_ms, median_ms: the latency of the first call, and the median of all five calls.
+* longest_block_ms: the longest gap between two firings of a 1 ms timer on the node's event loop during the calls.
+* items, continues: the number of items on the page, and whether there is a next page.
+* with_index_us, without_index_us: the state machine's CPU time per execution, with and without the index that execution
+  searches use.
 """
 
 import argparse
@@ -38,7 +45,7 @@ HOT_ROUNDS = 100
 
 
 def searches(now_ms: int) -> dict[str, dict[str, dict[str, Any]]]:
-    """Requests by method and name, beyond the plain request that every list gets."""
+    """Returns the filtered requests to measure, by method and display name. Each method also gets a plain request."""
     night = {"since": timestamp(now_ms - DAY_MS // 2)}
     shared: dict[str, dict[str, Any]] = {
         "absent label": {"filter": {"labels": {"no": "such"}}},
@@ -75,7 +82,10 @@ def list_methods() -> Iterator[MethodDescriptor]:
 
 
 async def first_page(api: Api, method: MethodDescriptor, fields: dict[str, Any]) -> dict[str, Any]:
-    """The client shares the node's event loop, so a late wake-up here is a block there."""
+    """Requests a list's first page REPEATS times, and returns the measurements.
+
+    The client runs on the node's event loop, so a late timer here shows how long the node blocked that loop.
+    """
     request = GetMessageClass(method.input_type)(**fields).SerializeToString()
     call: Any = api.channel.unary_unary(f"/{method.containing_service.full_name}/{method.name}")
     loop = asyncio.get_running_loop()
@@ -120,7 +130,7 @@ async def measure_lists(directory: Path) -> None:
 
 
 def measure_index(directory: Path) -> None:
-    """Fires, leases and acknowledges the same batches in two stores in turn. Only one keeps the index."""
+    """Prints the CPU time per execution with and without the execution index, by alternating between two stores."""
     stores = {"with_index_us": History(directory / "with"), "without_index_us": History(directory / "without")}
     vars(stores["without_index_us"].context.executions)["index"] = lambda *_: None
     spent_s: dict[str, list[float]] = {name: [] for name in stores}
@@ -145,14 +155,14 @@ def measure_index(directory: Path) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=10_000_000)
     parser.add_argument("--executions", type=int, default=100_000_000, help="rounded down to a multiple of --jobs")
     parser.add_argument("--data", type=Path, help="keep the store in this directory, or use the store that is there")
     options = parser.parse_args()
     if not 1 <= options.jobs <= options.executions:
         parser.error("--jobs must be from 1 to --executions")
-    # A node starts with the same settings.
+    # Use the same interpreter settings as a real node.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     with tempfile.TemporaryDirectory() as temporary:

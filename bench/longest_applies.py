@@ -1,9 +1,14 @@
-"""CPU time of the longest single commands: each at the size that the pumps, workers and callers give it at most.
+"""Measures the CPU time of the slowest single commands, each at the largest size that nodes and clients can send.
 
-While a node applies one command it does nothing else: heartbeats and everybody's starts wait. Run
-`python -m bench.longest_applies` (a minute); prints one JSON object per case: what the command was about, how many
-items it had, the milliseconds of this process's CPU, the rows written, and how many such commands it took to get
-through all of it (`ms` and `rows` are those of the longest).
+    python -m bench.longest_applies [--case NAME]
+
+While a node applies a command, heartbeats and all job starts wait. The program takes about a minute, and prints one
+JSON object per case. The exit code is 1 if any command took more than 100 ms.
+
+Output fields:
+* items: the number of jobs, executions or dependency edges in the case.
+* commands: the number of log entries that were needed to process all items.
+* ms, rows: the CPU time of the slowest of these entries, and the number of rows that it wrote.
 """
 
 import argparse
@@ -32,20 +37,25 @@ CASES: dict[str, Callable[[Bench], int]] = {}
 
 
 def case(function: Callable[[Bench], int]) -> Callable[[Bench], int]:
-    """Runs one case; calls `measure` once everything stands ready. Returns the number of items."""
+    """Registers a case. A case sets up its state, calls `bench.start_measuring()`, applies the commands to measure, and
+    returns its number of items.
+    """
     CASES[function.__name__] = function
     return function
 
 
 @case
 def create_jobs(bench: Bench) -> int:
-    bench.measure()
+    bench.start_measuring()
     bench.create(limits.BATCH_MAX_JOBS)
     return limits.BATCH_MAX_JOBS
 
 
 def workflow(bench: Bench, upstreams: Sequence[Sequence[int]]) -> int:
-    """The id of its first job; the others follow."""
+    """Creates a workflow in which step `i` depends on the steps `upstreams[i]`.
+
+    Returns the job id of the first step; the other steps have consecutive ids.
+    """
     create = command_pb2.CreateJobs(nodes=[f"n{number}" for number in range(len(upstreams))])
     create.profiles.append(profile(max_attempts=1))
     create.profiles.append(profile(max_attempts=1, dependency_rule=Rule.ALL_SUCCESS))
@@ -57,25 +67,28 @@ def workflow(bench: Bench, upstreams: Sequence[Sequence[int]]) -> int:
 
 
 def tree() -> list[list[int]]:
-    """10,000 nodes: one above 500, each of which is above 19."""
+    """Returns the upstreams of a 10,000-step tree: one root with 500 children, each with about 19 children."""
     return [[], *[[0]] * 500, *[[1 + number % 500] for number in range(limits.WORKFLOW_MAX_NODES - 501)]]
 
 
 def layers() -> list[list[int]]:
-    """A hundred times 22 nodes that all wait for the 22 before: the most edges that one create may have."""
+    """Returns the upstreams of 100 layers of 22 steps, where each step depends on the whole previous layer.
+
+    This is close to the limit on edges in one create.
+    """
     return [list(range(first - 22, first)) if first else [] for first in range(0, 2_200, 22) for _ in range(22)]
 
 
 @case
 def create_workflow(bench: Bench) -> int:
-    bench.measure()
+    bench.start_measuring()
     workflow(bench, tree())
     return limits.WORKFLOW_MAX_NODES
 
 
 @case
 def create_dense_workflow(bench: Bench) -> int:
-    bench.measure()
+    bench.start_measuring()
     workflow(bench, layers())
     return sum(map(len, layers()))
 
@@ -83,7 +96,7 @@ def create_dense_workflow(bench: Bench) -> int:
 @case
 def cancel_root_of_workflow(bench: Bench) -> int:
     root = workflow(bench, tree())
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.CancelJob(job=root))
     bench.finish_dependency_work()
     return limits.WORKFLOW_MAX_NODES
@@ -95,7 +108,7 @@ def root_of_workflow_fails(bench: Bench) -> int:
     session = bench.open_session()
     bench.fire(1)
     leased = bench.lease(session)
-    bench.measure()
+    bench.start_measuring()
     bench.do(fail(leased))
     bench.finish_dependency_work()
     return limits.WORKFLOW_MAX_NODES
@@ -107,7 +120,7 @@ def first_layer_of_dense_workflow_fails(bench: Bench) -> int:
     session = bench.open_session()
     bench.fire(22)
     leased = bench.lease(session)
-    bench.measure()
+    bench.start_measuring()
     bench.do(fail(leased))
     bench.finish_dependency_work()
     return sum(map(len, layers()))
@@ -115,10 +128,10 @@ def first_layer_of_dense_workflow_fails(bench: Bench) -> int:
 
 @case
 def workflow_of_500_ways_succeeds(bench: Bench) -> int:
-    """One, 500 that wait for it, 20 that wait for all of these: the longest entry on the way."""
+    """Runs a workflow with one root, 500 steps that depend on the root, and 99 steps that depend on all 500."""
     workflow(bench, [[], *[[0]] * 500, *[list(range(1, 501))] * 99])
     session = bench.open_session()
-    bench.measure()
+    bench.start_measuring()
     bench.fire(1)
     for _ in range(3):
         bench.do(ack([bench.lease(session)]))
@@ -129,7 +142,7 @@ def workflow_of_500_ways_succeeds(bench: Bench) -> int:
 def _fired(bench: Bench, count: int = FIRE_LIMIT, *, late_ms: int = 0, **settings: Any) -> int:
     bench.create(count, bench.now_ms, **settings)
     bench.now_ms += late_ms
-    bench.measure()
+    bench.start_measuring()
     bench.fire_until_idle()
     return count
 
@@ -159,7 +172,7 @@ def fire_into_overlap_queues(bench: Bench) -> int:
     bench.create(FIRE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=10)
     bench.fire(FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.fire_until_idle()
     return FIRE_LIMIT
 
@@ -176,7 +189,7 @@ def fire_replacing_leased(bench: Bench) -> int:
     bench.fire_until_idle()
     bench.lease_all(session, FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.fire_until_idle()
     return FIRE_LIMIT
 
@@ -192,20 +205,20 @@ def fire_replacing_leased_of_one_block(bench: Bench) -> int:
     while leased_count < 10_000:
         leased_count += len(bench.lease(session, 10_000).executions)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.fire_until_idle()
     return FIRE_LIMIT
 
 
 @case
 def fire_replacing_many_each(bench: Bench) -> int:
-    """200 jobs with 100 unfinished triggers each."""
+    """Fires 200 jobs with the REPLACE overlap policy, each of which has 100 unfinished triggered executions."""
     jobs = bench.create(200, bench.now_ms + MINUTE_MS, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
     for job in jobs:
         for _ in range(100):
             bench.do(command_pb2.TriggerJob(job=job, ignore_overlap=True))
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.fire_until_idle()
     return 200 * 100
 
@@ -215,7 +228,7 @@ def lease_as_much_as_fits(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(10_000, bench.now_ms)
     bench.fire(10_000)
-    bench.measure()
+    bench.start_measuring()
     while bench.machine.ready_by_queue[QUEUE]:
         bench.lease(session, 10_000)
     return 10_000
@@ -227,7 +240,7 @@ def lease_as_much_as_fits_that_is_too_late(bench: Bench) -> int:
     bench.create(10_000, bench.now_ms, start_deadline_ms=1_000)
     bench.fire_until_idle()
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     while bench.machine.ready_by_queue[QUEUE]:
         bench.lease(session, 10_000)
     return 10_000
@@ -235,7 +248,7 @@ def lease_as_much_as_fits_that_is_too_late(bench: Bench) -> int:
 
 @case
 def lease_10000_lanes(bench: Bench) -> int:
-    """From as many tenants as executions."""
+    """Leases 10,000 executions that each belong to a different tenant, and so to a different lane (ready subqueue)."""
     session = bench.open_session()
     for first in range(0, 10_000, 1_000):
         create = command_pb2.CreateJobs()
@@ -244,7 +257,7 @@ def lease_10000_lanes(bench: Bench) -> int:
             create.jobs.add(profile=number, due_ms=bench.now_ms)
         bench.do(create)
     bench.fire(10_000)
-    bench.measure()
+    bench.start_measuring()
     bench.lease_all(session, 10_000)
     return 10_000
 
@@ -252,7 +265,7 @@ def lease_10000_lanes(bench: Bench) -> int:
 @case
 def ack_10000(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(10_000)
-    bench.measure()
+    bench.start_measuring()
     bench.do(ack(blocks))
     return 10_000
 
@@ -260,7 +273,7 @@ def ack_10000(bench: Bench) -> int:
 @case
 def ack_of_jobs_that_pause_after_failures(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(10_000, pause_after_failures=3)
-    bench.measure()
+    bench.start_measuring()
     bench.do(ack(blocks))
     return 10_000
 
@@ -273,7 +286,7 @@ def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
     blocks = bench.lease_all(session, LEASE_LIMIT)
     bench.now_ms += MINUTE_MS
     bench.fire_until_idle()
-    bench.measure()
+    bench.start_measuring()
     bench.do(ack(blocks))
     return LEASE_LIMIT
 
@@ -281,7 +294,7 @@ def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
 @case
 def fail_1000(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(1_000)
-    bench.measure()
+    bench.start_measuring()
     bench.do(fail(blocks[0]))
     return 1_000
 
@@ -289,7 +302,7 @@ def fail_1000(bench: Bench) -> int:
 @case
 def fail_1000_permanently(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(1_000, max_attempts=1)
-    bench.measure()
+    bench.start_measuring()
     bench.do(fail(blocks[0]))
     return 1_000
 
@@ -297,7 +310,7 @@ def fail_1000_permanently(bench: Bench) -> int:
 @case
 def release_10000(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(10_000)
-    bench.measure()
+    bench.start_measuring()
     release = command_pb2.Release()
     for block in blocks:
         release.blocks.add(token=block.token, executions=struct.pack(f">{len(block.executions)}Q", *block.executions))
@@ -309,7 +322,7 @@ def release_10000(bench: Bench) -> int:
 def run_timeout_of_10000(bench: Bench) -> int:
     bench.create_and_lease(10_000, run_timeout_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.tick_until_idle()
     return 10_000
 
@@ -318,7 +331,7 @@ def run_timeout_of_10000(bench: Bench) -> int:
 def session_with_10000_expires(bench: Bench) -> int:
     bench.create_and_lease(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.tick_until_idle()
     return MAX_FREE_CREDIT
 
@@ -328,7 +341,7 @@ def ten_sessions_with_10000_each_expire(bench: Bench) -> int:
     for _ in range(10):
         bench.create_and_lease(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.tick_until_idle()
     return 10 * MAX_FREE_CREDIT
 
@@ -336,7 +349,7 @@ def ten_sessions_with_10000_each_expire(bench: Bench) -> int:
 @case
 def session_with_10000_is_closed(bench: Bench) -> int:
     session, _ = bench.create_and_lease(MAX_FREE_CREDIT)
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.CloseSession(session=session))
     bench.tick_until_idle()
     return MAX_FREE_CREDIT
@@ -346,7 +359,7 @@ def session_with_10000_is_closed(bench: Bench) -> int:
 def grants_of_10000_never_arrived(bench: Bench) -> int:
     session, _ = bench.create_and_lease(MAX_FREE_CREDIT)
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     renew = command_pb2.Renew(grant_timeout_ms=5_000)
     renew.sessions.add(session=session, sequence=1)
     bench.do(renew)
@@ -365,7 +378,7 @@ def start_deadlines(bench: Bench) -> int:
     )
     bench.fire_until_idle()
     bench.now_ms += MINUTE_MS
-    bench.measure()
+    bench.start_measuring()
     bench.tick_until_idle()
     return 10_000
 
@@ -373,7 +386,7 @@ def start_deadlines(bench: Bench) -> int:
 @case
 def replay_dead_letters(bench: Bench) -> int:
     dead_letters = bench.create_dead_letters(limits.REPLAY_MAX_EXECUTIONS)
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.ReplayDeadLetters(executions=struct.pack(f">{len(dead_letters)}Q", *dead_letters)))
     return len(dead_letters)
 
@@ -383,7 +396,7 @@ def cancel_job_with_1000_unfinished(bench: Bench) -> int:
     (job,) = bench.create(1, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
     for _ in range(1_000):
         bench.do(command_pb2.TriggerJob(job=job))
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.CancelJob(job=job))
     return 1_000
 
@@ -395,7 +408,7 @@ def cancel_job_with_1000_waiting(bench: Bench) -> int:
     )
     for _ in range(1_000):
         bench.do(command_pb2.TriggerJob(job=job))
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.CancelJob(job=job))
     return 1_000
 
@@ -408,7 +421,7 @@ def delete_job_with_a_long_history(bench: Bench) -> int:
         bench.do(command_pb2.TriggerJob(job=job))
     for block in bench.lease_all(session, 5_000):
         bench.do(ack([block]))
-    bench.measure()
+    bench.start_measuring()
     bench.do(command_pb2.DeleteJob(job=job))
     bench.tick_until_idle()
     return 5_000
@@ -419,7 +432,7 @@ def reclaim(bench: Bench) -> int:
     _, blocks = bench.create_and_lease(10_000)
     bench.do(ack(blocks))
     bench.now_ms += DAY_MS
-    bench.measure()
+    bench.start_measuring()
     done = False
     while not done:
         done = bench.do(command_pb2.Reclaim(limit=1_000, age_ms=MINUTE_MS)).done  # type: ignore[union-attr]
@@ -443,7 +456,7 @@ def extend_ticks_of_waiting_jobs(bench: Bench) -> int:
     for _ in range(3):
         bench.now_ms += MINUTE_MS
         bench.fire_until_idle()
-    bench.measure()
+    bench.start_measuring()
     following = [ticks_ms[-1] + MINUTE_MS * number for number in range(1, 65)]
     bench.do(command_pb2.ExtendTicks(schedule=1, after_ms=ticks_ms[-1], ticks_ms=following))
     bench.tick_until_idle()
@@ -454,7 +467,7 @@ def extend_ticks_of_waiting_jobs(bench: Bench) -> int:
 def restamp(bench: Bench) -> int:
     ticks_ms = [START_MS + MINUTE_MS * number for number in range(1, 65)]
     cron(bench, 10_000, ticks_ms)
-    bench.measure()
+    bench.start_measuring()
     other = [tick_ms + 1_000 for tick_ms in ticks_ms]
     rules = command_pb2.TickRules(time_zone_database="2027a")
     bench.do(
@@ -476,8 +489,8 @@ def run(function: Callable[[Bench], int]) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--case", choices=CASES, action="append", help="all when not given; may be repeated")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--case", choices=CASES, action="append", help="case to run; may be repeated (all)")
     arguments = parser.parse_args()
     longest = 0.0
     for name in arguments.case or CASES:

@@ -1,11 +1,15 @@
-"""How late one tenant's jobs start while another has a million due, by the CPU time of the state machine.
+"""Measures how much a backlog of one tenant delays the jobs of another tenant.
 
-One machine, driven by the node's own pumps; its clock goes on by the CPU that these take, and skips to whatever comes
-next when there is nothing to do. As with three nodes on two cores, where each node applies every command and looks at a
-third of what is due, commands count one and a half times and pumps half. What Raft, gRPC and workers cost is left out.
-Tenant A has `--jobs` one-offs at T, and a concurrency limit of 1 (`--limit`; 0: none); tenant B has 100 a second from
-T on, for a minute. Run `python -m bench.noisy_tenant`; prints one JSON object, and exits with 1 when B's p99 is later
-than a second.
+    python -m bench.noisy_tenant [--jobs 1000000] [--limit 1]
+
+Tenant A has `--jobs` one-off jobs that are due at the same time, and a concurrency limit of `--limit`. From that time
+on, tenant B has 100 jobs due per second, for one minute. The program prints one JSON object, and exits with 1 if the
+p99 of B's start delay exceeds one second.
+
+The real fire loop and lease loop drive one state machine, without Raft, gRPC or workers. A virtual clock advances by
+the CPU time used, and skips idle periods. To model three nodes on two cores, the time of commands is multiplied by 1.5,
+since every node applies every command. The time of the loops is multiplied by 0.5, since each node scans a third of the
+due jobs.
 """
 
 import argparse
@@ -31,23 +35,23 @@ T_MS = START_MS + 60_000
 PER_S = 100
 SECONDS = 60
 AIM_MS = 1_000
-# How long a handler of tenant A runs.
+# The duration of each of tenant A's handlers.
 HANDLER_MS = 100
 CREDIT = 4_000
 COMMIT_EVERY = 200_000
-# With three nodes on two cores.
+# These factors scale CPU time to model three nodes on two cores; see the module docstring.
 COMMANDS_FACTOR = 1.5
 LOOPS_FACTOR = 0.5
 
 
 class Clock:
-    """Virtual: CPU time times factors, and what was skipped."""
+    """A virtual clock. Its time is the scaled CPU time of this process, plus the idle time that was skipped."""
 
     def __init__(self, bench: Bench) -> None:
         self._bench = bench
         self._began_s = time.process_time()
         self._skipped_s = 0.0
-        bench.measure()
+        bench.start_measuring()
 
     def monotonic(self) -> float:
         cpu_s, commands_s = time.process_time() - self._began_s, self._bench.total_s
@@ -61,7 +65,7 @@ class Clock:
 
 
 class Run:
-    """The pumps of one node around the machine, and a worker whose handlers take no CPU."""
+    """Drives the state machine with one node's fire loop and lease loop, and simulates a worker that uses no CPU."""
 
     def __init__(self, bench: Bench, clock: Clock) -> None:
         self._bench = bench
@@ -78,7 +82,7 @@ class Run:
         self._lease = LeaseLoop(machine=bench.machine, submit=self._submit, clock=clock)
         self._lease.open(1, session, [QUEUE], self._on_leased)
         self._credit = CREDIT
-        # (when the handler ends, what it holds)
+        # The leases that the worker is running, each with the time in ms at which its handlers finish.
         self._running: deque[tuple[int, Leased]] = deque()
         self._since_commit = 0
         self.late_ms: list[int] = []
@@ -156,9 +160,9 @@ def run(jobs: int, limit: int) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jobs", type=int, default=1_000_000, help="of tenant A, all due at the same time")
-    parser.add_argument("--limit", type=int, default=1, help="executions of tenant A at once; 0: any number")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--jobs", type=int, default=1_000_000, help="jobs of tenant A, all due at the same time")
+    parser.add_argument("--limit", type=int, default=1, help="concurrency limit of tenant A; 0 means no limit")
     arguments = parser.parse_args()
     result = run(arguments.jobs, arguments.limit)
     print(json.dumps(result))

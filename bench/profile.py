@@ -1,10 +1,19 @@
-"""Processor time of an execution by stage, on the leader, a follower and a worker, while a hot bucket drains.
+"""Profiles the leader, a follower and a worker during a bench.hot_bucket run, and prints CPU time per execution by
+stage.
 
     python -m bench.profile --jobs 500000 [--nodes 3] [--workers 2] ...     (options as for bench.hot_bucket)
 
-py-spy samples the real processes from outside, native frames included. How much time each thread used is the
-kernel's count; the samples only divide it. py-spy must be allowed to look into processes of the same user: be root,
-or set kernel.yama.ptrace_scope to 0.
+py-spy samples the processes, including native frames. The kernel supplies each thread's exact CPU time, and the samples
+only apportion it. py-spy needs permission to inspect other processes: run as root, or set kernel.yama.ptrace_scope to
+0.
+
+Each row of a table is a stage, such as fire or lease. Each column is a kind of work:
+* Python: interpreter time, which better code can reduce.
+* LMDB: depends on the rows and B-tree pages that an execution touches.
+* page writes, flush: depend on the bytes written and the number of flushes. Both shrink as log entries get larger.
+* protobuf: depends on the size of messages.
+* gRPC: depends on the number of messages, and includes the kernel's work to send them.
+* hashing: depends on the bytes written, all of which enter the state digest that nodes compare.
 """
 
 import json
@@ -27,25 +36,25 @@ from tests.cluster.harness import Cluster
 from tests.waiting import until
 
 PY_SPY = "py-spy==0.4.3"
-# A prime number, so as not to keep step with anything.
+# The rate is a prime number, so that sampling does not fall into step with periodic work.
 SAMPLES_PER_S = 97
 
 
 def thread_cpu(pid: int) -> dict[int, Cpu]:
-    """Processor time by thread, since it began."""
+    """Returns the total CPU time of each thread of the process, by thread id."""
     ticks_per_s = os.sysconf("SC_CLK_TCK")
     used = {}
     for task in Path(f"/proc/{pid}/task").iterdir():
-        # A thread may have ended meanwhile.
+        # The thread may have exited since the directory was listed.
         with suppress(FileNotFoundError, ProcessLookupError):
-            # The name in parentheses may hold anything; the numbers come after it.
+            # The thread name in parentheses may contain any character, so parse only the numbers after it.
             fields = (task / "stat").read_text().rpartition(")")[2].split()
             used[int(task.name)] = Cpu(int(fields[11]) / ticks_per_s, int(fields[12]) / ticks_per_s)
     return used
 
 
 def roles(cluster: Cluster) -> dict[str, int]:
-    """The processes to look at: by role, their ids."""
+    """Returns the process ids to profile, by role: the leader, one follower if there is any, and one worker."""
     leader = cluster.leader()
     chosen = {"leader": cluster.nodes[leader].pid}
     followers = [process for number, process in cluster.nodes.items() if number != leader]
@@ -54,7 +63,7 @@ def roles(cluster: Cluster) -> dict[str, int]:
 
 
 class Recorder:
-    """Samples the processes of a cluster while it is entered."""
+    """Runs py-spy on a cluster's processes. Afterwards, `cpu` has the CPU time that they used, by role and thread."""
 
     def __init__(self, program: Path, directory: Path) -> None:
         self._program = program
@@ -86,7 +95,7 @@ class Recorder:
             process = subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT, start_new_session=True)
 
         def samples() -> bool:
-            assert process.poll() is None, f"py-spy cannot look into the {role}: {log_path.read_text()}"
+            assert process.poll() is None, f"py-spy cannot inspect the {role}: {log_path.read_text()}"
             return "Sampling" in log_path.read_text(errors="replace")
 
         until(samples, f"py-spy samples the {role}")
@@ -105,7 +114,7 @@ def _between(before: Mapping[int, Cpu], after: Mapping[int, Cpu]) -> dict[int, C
 def main() -> int:
     arguments = parse(description=__doc__)
     if arguments.kill_leader or arguments.runs != 1:
-        raise SystemExit("a profile is of one run in which nothing is killed")
+        raise SystemExit("bench.profile supports neither --kill-leader nor --runs")
     try:
         program = python_packages("profile", [PY_SPY]) / "py-spy"
     except CannotInstall as error:
@@ -139,7 +148,7 @@ def main() -> int:
 
 
 def executions_of(role: str, arguments: Any) -> int:
-    """Every node applies all executions; a worker runs its part of them, about the same as every other."""
+    """Returns how many executions a process handled. Every node applies all of them, and workers split them evenly."""
     return arguments.jobs // arguments.workers if role == "worker" else int(arguments.jobs)
 
 

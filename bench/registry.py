@@ -1,11 +1,23 @@
-"""What a large registry costs one node: finding and firing what is due, disk, and the time of a restart.
+"""Measures how the number of registered jobs affects one node: CPU time per execution, disk space and restart time.
 
     python -m bench.registry --sizes 1000000,10000000,100000000 [--due 100000] [--data DISK]
 
-One store grows from size to size. At each, the same number of jobs comes due and is fired, leased and acknowledged by
-the real state machine, twice: a tenth of some stretches of it, as at the smallest size, and jobs scattered over all of
-it by chance. Then a real node is started on the store. 100 million jobs take some 20 GB of disk and a quarter of an
-hour. See docs/benchmark-methods.md.
+One store grows to each size in order. At each size, the real state machine runs two sets of `--due` jobs. The first set
+is clustered: it makes up a tenth of some id ranges, so its density is the same at every size. The second set is
+scattered at random over all newly added jobs. Then a real node starts on the store.
+
+100 million jobs need about 25 GB of disk and a quarter of an hour. The exit code is 1 if a target under `aims` was
+missed.
+
+Output fields:
+* cpu_us_per_execution: the CPU time by stage for the clustered jobs, as the median of five equal parts. `find` is the
+  search for the next due time.
+* cpu_us_per_scattered_execution: the same for the scattered jobs.
+* find_and_fire_growth: the cost of finding and firing at the last size, relative to the first size.
+* bytes_per_job: the size of the store divided by the number of jobs, before the due jobs run.
+* first_s: the time of the node's first start, which creates its Raft log.
+* restart_s: the time from process start until the node is the leader and serves calls, as the median of three starts
+  after SIGKILL.
 """
 
 import argparse
@@ -32,14 +44,14 @@ from tests.waiting import until
 
 RESULTS = Path(__file__).parent / "results"
 
-# Executions per command, as the pumps do it.
+# The number of executions per command, which is typical of a node's background loops.
 BATCH = 1_500
 COMMIT_EVERY = 20
 SHARDS = range(32)
 DAY_MS = 86_400_000
-# Of jobs that were registered one after the other so many are due together, whatever the size of the registry.
+# The fraction of jobs that are due within each clustered id range. It is the same at every size.
 DUE_TOGETHER = 0.1
-# A cost is the median over so many parts of a drain, so that a single disturbance does not count.
+# The due jobs run in this many parts, and costs are medians over the parts, so that one outlier has no effect.
 PARTS = 5
 RESTARTS = 3
 
@@ -49,7 +61,7 @@ RESTART_AIM_S = 5.0
 
 
 class Stages:
-    """Processor time of this process by stage, for one part of a drain."""
+    """Adds up this process's CPU time by stage."""
 
     def __init__(self) -> None:
         self.cpu_s: dict[str, float] = {}
@@ -65,7 +77,7 @@ class Stages:
 
 
 def run_part(registry: Registry, session: int, count: int) -> dict[str, float]:
-    """Fires, leases and acknowledges `count` executions that are due; microseconds for one, by stage."""
+    """Fires, leases and acknowledges `count` due executions. Returns the microseconds per execution, by stage."""
     stages, done, rounds = Stages(), 0, 0
     while done < count:
         batch = min(BATCH, count - done)
@@ -98,7 +110,7 @@ def completed(leased: Leased, now_ms: int) -> command_pb2.CompletedBlock:
 
 
 def drain(registry: Registry, due: int, due_ms: int) -> dict[str, float]:
-    """Medians of the parts."""
+    """Runs `due` executions in PARTS parts. Returns the median microseconds per execution, by stage."""
     opened = registry.apply(
         command_pb2.Command(open_session={"worker": "bench", "queues": [QUEUE], "ttl_ms": 3_600_000})
     )
@@ -112,8 +124,10 @@ def drain(registry: Registry, due: int, due_ms: int) -> dict[str, float]:
 
 
 def restarts_s(directory: Path, data_dir: Path) -> dict[str, Any]:
-    """How long a node takes from the start of its process until it serves, on this state: when it has no log yet, and
-    killed and started again; and what memory it has of its own then. The state is left without a log."""
+    """Starts a node on the store in `data_dir`, and measures its first start, its restarts and its memory.
+
+    Afterwards it deletes everything in `data_dir` except the store, so that the store can grow and be measured again.
+    """
     write_identity(data_dir, 1)
     cluster = Cluster(directory, nodes=1, session_ttl_ms=10_000, machines={1: Machine(data_dir=data_dir)})
     try:
@@ -146,7 +160,7 @@ def seconds_to_serve(cluster: Cluster) -> float:
 
 
 def measure(directory: Path, data_dir: Path, size: int, due: int) -> dict[str, Any]:
-    """Grows the registry to this size and measures it."""
+    """Adds jobs until the store has `size` of them, and returns the measurements for that size."""
     began = time.monotonic()
     registry = Registry(data_dir / "state")
     before = registry.jobs
@@ -174,14 +188,14 @@ def measure(directory: Path, data_dir: Path, size: int, due: int) -> dict[str, A
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--sizes", default="1000000,10000000", help="ascending, with commas (1 and 10 million)")
+    parser.add_argument("--sizes", default="1000000,10000000", help="job counts, ascending (1000000,10000000)")
     parser.add_argument("--due", type=int, default=100_000, help="jobs that come due at each size (100,000)")
-    parser.add_argument("--data", type=Path, help="where the store is meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")
+    parser.add_argument("--data", type=Path, help="parent directory for the store (a temporary directory)")
+    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON result (bench/results)")
     arguments = parser.parse_args()
     sizes = [int(size) for size in arguments.sizes.split(",")]
     if sizes != sorted(sizes) or sizes[0] * DUE_TOGETHER < arguments.due:
-        parser.error(f"--sizes ascend, and the first is at least {1 / DUE_TOGETHER:g} times --due")
+        parser.error(f"--sizes must ascend, and the first must be at least {1 / DUE_TOGETHER:g} times --due")
     results: list[dict[str, Any]] = []
     with tempfile.TemporaryDirectory(prefix="raftsched-registry-", dir=arguments.data) as directory:
         for size in sizes:

@@ -1,6 +1,9 @@
-"""One command replays a million dead letters: `python -m bench.replay [--dead-letters N] [--kill-leader]`.
+"""Measures a bulk replay of a million dead letters, started by one `raftsched dead-letter replay` command.
 
-Fresh jobs are created in the same queue meanwhile, to show how late they start.
+    python -m bench.replay [--dead-letters N] [--kill-leader]
+
+During the replay, new jobs are created in the same queue. `fresh_start_delay_ms` shows how much the replay delays them.
+The exit code is 1 unless every dead letter was replayed.
 """
 
 import argparse
@@ -26,7 +29,7 @@ BLOCK = 1_000
 
 
 def make_dead_letters(directory: Path, count: int) -> None:
-    """Fills a store with one-offs that have failed for good."""
+    """Fills a store with `count` one-off jobs that have failed permanently."""
     registry = Registry(directory)
     now_ms = registry.now_ms
     try:
@@ -76,11 +79,11 @@ def replay(cluster: Cluster, client: SyncClient, *, kill_leader: bool) -> dict[s
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--dead-letters", type=int, default=1_000_000, help="their number (1,000,000)")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--dead-letters", type=int, default=1_000_000, help="dead letters to replay (1,000,000)")
     parser.add_argument("--kill-leader", action="store_true", help="kill the leader once the replay has begun")
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
+    parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
+    parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
     count = arguments.dead_letters
     with tempfile.TemporaryDirectory(prefix="raftsched-replay-", dir=arguments.data) as directory:

@@ -1,6 +1,18 @@
-"""The hot bucket in each ordinary shape, against its aim. Shapes take turns, and every aim is a ratio.
+"""Measures how job features, such as tenants or retries, change the throughput of bench.hot_bucket.
 
-python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs | --release]
+    python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs | --release]
+
+A shape is a variant of the workload with one such feature; docs/benchmark-methods.md lists them. Each round runs every
+shape once, on a new cluster.
+
+Output fields of each shape:
+* drain_per_s: the jobs per second of each round. A job that is retried counts once.
+* of_plain: the median ratio of that rate to the rate of plain no-op jobs. With --release, the plain jobs run on the
+  previous release.
+* aim: the target for `of_plain`.
+* of_release: with --release, the median ratio to the rate of the same shape on the previous release.
+* cpu_us_per_execution: the CPU time of all nodes and workers together.
+* node_mib: the highest private memory of any node.
 """
 
 import argparse
@@ -19,7 +31,11 @@ from tests.released.releases import PREVIOUS
 
 
 class Shape(NamedTuple):
-    """Options of bench.hot_bucket, the aim as a share of the plain rate, and the share of --jobs to run."""
+    """A variant of the workload.
+
+    `options` are passed to bench.hot_bucket. `aim` is the target rate, as a fraction of the rate of plain jobs. `size`
+    multiplies --jobs.
+    """
 
     options: str
     aim: float | None
@@ -57,7 +73,7 @@ def checked(name: str, result: Result) -> Result:
 
 
 def run_interleaved(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
-    """Plain jobs run once a round."""
+    """Runs plain jobs and each shape once per round. Compares each shape with the median rate of the plain jobs."""
     runs: dict[str, list[Result]] = {name: [] for name in ("plain", *names)}
     for _ in range(rounds):
         for name, results in runs.items():
@@ -67,7 +83,7 @@ def run_interleaved(names: Sequence[str], jobs: int, rounds: int) -> dict[str, R
 
 
 def run_in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
-    """Plain jobs run just before each shape."""
+    """Runs plain jobs seconds before each run of a shape, and compares the two runs of each pair."""
     runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in names}
     for _ in range(rounds):
         for name, (results, plain_rates) in runs.items():
@@ -78,7 +94,10 @@ def run_in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Resu
 
 
 def compare_with_release(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
-    """Each shape runs on the previous release just before. `of_plain` refers to that release's plain jobs."""
+    """Runs each shape on the previous release, and seconds later on this code.
+
+    `of_plain` is relative to the plain jobs of the previous release.
+    """
     runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in ("plain", *names)}
     for _ in range(rounds):
         for name, (results, earlier_rates) in runs.items():
@@ -109,8 +128,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"some of {', '.join(SHAPES)} (all)")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--pairs", action="store_true", help="drain plain jobs seconds before each shape")
-    parser.add_argument("--release", action="store_true", help="pair each shape with itself on the previous release")
+    parser.add_argument("--pairs", action="store_true", help="run plain jobs seconds before each shape")
+    parser.add_argument("--release", action="store_true", help="compare each shape with the previous release")
     parser.add_argument("--jobs", type=int, default=300_000)
     parser.add_argument("--out", type=Path, default=hot_bucket.RESULTS / "shapes.json")
     arguments = parser.parse_args()
@@ -118,7 +137,7 @@ def main() -> None:
         parser.error(f"there is no shape {min(unknown)}; choose from {', '.join(SHAPES)}")
     names = arguments.shapes or list(SHAPES)
     if (arguments.pairs or arguments.release) and (observers := [name for name in names if name in OBSERVERS]):
-        parser.error(f"pairs do not go with {observers[0]}, whose observers would slow both drains")
+        parser.error(f"{observers[0]} cannot run in pairs, because its extra load would slow both runs")
     measure = compare_with_release if arguments.release else run_in_pairs if arguments.pairs else run_interleaved
     shapes = measure(names, arguments.jobs, arguments.rounds)
     text = json.dumps({"benchmark": "shapes", **describe_run(None), "shapes": shapes}, indent=2)

@@ -1,9 +1,19 @@
-"""A cluster under constant load for minutes: recurring jobs and new one-offs; how late they start, and what grows.
+"""Runs a cluster under constant load for minutes, and measures start delays and the growth of memory and files.
 
     python -m bench.steady --minutes 10 [--rate 10000] [--creates-per-s 200] [--nodes 3] [--workers 2]
 
-Cron jobs come due at every whole second, together at the rate given. One-offs are created beside them one by one, each
-due a second later. See docs/benchmark-methods.md.
+`--rate` cron jobs come due at every whole second. One-off jobs are created concurrently, one per call, each due a
+second later. The exit code is 1 if a target under `aims` was missed.
+
+Output fields:
+* missing: the number of due occurrences minus the number of starts. Positive means lost runs, and negative means
+  repeated runs.
+* samples: sizes, summed over all nodes, every 5 s. `own_mib` is private memory. `log_mib` and `store_mib` are file
+  sizes, and `..._free_mib` is the space in those files that awaits reuse. The PNG plots the samples.
+* growth: for each size, the `mean` and the trend `per_minute`, the growth `in_all` at that trend, and that growth
+  relative to the mean (`in_all_by_mean`). It covers only the second half of the run, because the Raft log first fills
+  up to its 10,000 entries.
+* grows: the sizes that should be stable, but grew by more than 5 % and more than 1 MiB.
 """
 
 import argparse
@@ -18,6 +28,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import numpy as np
@@ -28,7 +39,6 @@ from bench.support.machine import describe_run
 from bench.support.measure import bytes_on_disk, environments, take_snapshot, used_between
 from bench.support.memory import private_bytes
 from bench.support.pages import pages_of
-from bench.support.trend import growth_per_minute
 from bench.support.worker_log import start_columns
 from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
@@ -40,21 +50,22 @@ RESULTS = Path(__file__).parent / "results"
 
 BATCH = 5_000
 SAMPLE_EVERY_S = 5.0
-# At first caches fill, and the log up to the entries that it keeps; growth is looked for after that.
+# Growth is ignored during this fraction of the run, while caches and the Raft log fill up.
 WARM_UP_SHARE = 0.5
 CREATORS = 16
 CREATED_AHEAD_MS = 1_000
 DELAY_P99_AIM_MS = 500.0
-# Of the mean, from the warm-up to the end, or so many MiB of all nodes; what is less cannot be told from noise.
+# A size counts as growing if it gains more than this fraction of its mean after the warm-up, and also more than
+# GROWTH_AIM_MIB over all nodes. Smaller changes cannot be distinguished from noise.
 GROWTH_AIM = 0.05
 GROWTH_AIM_MIB = 1.0
-# Of the one-offs that were to be created, those that were.
+# At least this fraction of the planned one-off jobs must have been created.
 CREATED_AIM = 0.99
 MIB = 1 << 20
 
 
 def cron_batches(rate: int, period_s: int) -> Iterator[job_pb2.BatchCreateJobsRequest]:
-    """`rate` jobs for each second of the period, so that together as many are due every second."""
+    """Yields requests for cron jobs that recur every `period_s`, staggered so that `rate` jobs are due each second."""
     for second in range(period_s):
         expression = f"{','.join(map(str, range(second, 60, period_s)))} * * * * *"
         for first in range(0, rate, BATCH):
@@ -65,7 +76,7 @@ def cron_batches(rate: int, period_s: int) -> Iterator[job_pb2.BatchCreateJobsRe
 
 
 class Creator:
-    """Creates one-offs at an even rate and notes how long each took."""
+    """Creates one-off jobs at a constant rate, and records the latency and due time of each."""
 
     def __init__(self, cluster: Cluster, per_s: float) -> None:
         self._cluster = cluster
@@ -100,7 +111,7 @@ class Creator:
 
 
 def sample(cluster: Cluster) -> dict[str, float]:
-    """Of all nodes together: memory beyond the page cache, and what is on disk."""
+    """Returns the private memory, file sizes and free space in files, in MiB, summed over all nodes."""
     result = {"own_mib": 0.0, "log_mib": 0.0, "log_free_mib": 0.0, "store_mib": 0.0, "store_free_mib": 0.0}
     for number, process in cluster.nodes.items():
         result["own_mib"] += private_bytes(process.pid) / MIB
@@ -113,7 +124,7 @@ def sample(cluster: Cluster) -> dict[str, float]:
 
 
 def watch(cluster: Cluster, seconds: float) -> list[dict[str, float]]:
-    """Samples until it is over; `second` is since it began."""
+    """Takes samples for `seconds`, and returns them. The key `second` is a sample's time since the start."""
     began, samples = time.monotonic(), []
     while (second := time.monotonic() - began) < seconds:
         samples.append({"second": round(second, 1), **sample(cluster)})
@@ -121,8 +132,19 @@ def watch(cluster: Cluster, seconds: float) -> list[dict[str, float]]:
     return samples
 
 
+def growth_per_minute(seconds: Sequence[float], values: Sequence[float]) -> float:
+    """Returns the Theil–Sen slope (the median slope over all pairs), which resists outliers. 0 for a single sample."""
+    slopes = [
+        (values[later] - values[earlier]) / (seconds[later] - seconds[earlier])
+        for later in range(len(values))
+        for earlier in range(later)
+        if seconds[later] > seconds[earlier]
+    ]
+    return 60 * median(slopes) if slopes else 0.0
+
+
 def growth(samples: Sequence[dict[str, float]]) -> dict[str, Any]:
-    """Of each measure after the warm-up: its mean, its trend in a minute, and that up to the end by the mean."""
+    """Returns the mean and the trend of each sampled size after the warm-up; see `growth` in the module docstring."""
     after = [one for one in samples if one["second"] >= WARM_UP_SHARE * samples[-1]["second"]]
     seconds = [one["second"] for one in after]
     minutes = (seconds[-1] - seconds[0]) / 60
@@ -140,7 +162,7 @@ def growth(samples: Sequence[dict[str, float]]) -> dict[str, Any]:
 
 
 def count_missing(scheduled_ms: Numbers, from_ms: int, to_ms: int, rate: int, created_due_ms: Sequence[int]) -> int:
-    """How many occurrences of the time in between are missing among the starts; negative when some ran twice."""
+    """Returns how many occurrences that were due from `from_ms` to `to_ms` did not start; negative for repeats."""
     inside = (scheduled_ms >= from_ms) & (scheduled_ms < to_ms)
     created = sum(from_ms <= due_ms < to_ms for due_ms in created_due_ms)
     return (to_ms - from_ms) // 1_000 * rate + created - int(inside.sum())
@@ -157,7 +179,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any],
             cluster.start_worker(f"worker-{number + 1}")
         for request in cron_batches(arguments.rate, arguments.period_s):
             cluster.api.call(lambda node, request=request: node.jobs.BatchCreateJobs(request, timeout=60.0))
-        # From now on every second has its jobs.
+        # After one full period, every second has its full number of due jobs.
         sleep_while("every job has begun to recur", arguments.period_s)
         cluster.wait_caught_up()
         from_ms = (now_ms() // 1_000 + 1) * 1_000
@@ -167,7 +189,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any],
             samples = watch(cluster, seconds)
         to_ms = now_ms() // 1_000 * 1_000
         after = take_snapshot(cluster)
-        until(lambda: now_ms() > to_ms + 2 * CREATED_AHEAD_MS, "what was created last is due")
+        until(lambda: now_ms() > to_ms + 2 * CREATED_AHEAD_MS, "the last created job is due")
         for worker in cluster.workers.values():
             worker.terminate(60.0)
     finally:
@@ -202,18 +224,18 @@ def run(arguments: argparse.Namespace, directory: Path) -> tuple[dict[str, Any],
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10.0)
-    parser.add_argument("--rate", type=int, default=10_000, help="executions a second of recurring jobs (10,000)")
+    parser.add_argument("--rate", type=int, default=10_000, help="recurring executions per second (10,000)")
     parser.add_argument("--period-s", type=int, default=10, choices=(1, 2, 5, 10, 20, 30, 60))
-    parser.add_argument("--creates-per-s", type=float, default=200.0, help="one-offs created beside them (200)")
+    parser.add_argument("--creates-per-s", type=float, default=200.0, help="one-off jobs created per second (200)")
     parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5))
     parser.add_argument("--workers", type=int, default=2)
-    parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, default=RESULTS, help="where JSON and picture go (bench/results)")
+    parser.add_argument("--data", type=Path, help="parent directory for the nodes' data (a temporary directory)")
+    parser.add_argument("--out", type=Path, default=RESULTS, help="directory for the JSON and PNG (bench/results)")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-steady-", dir=arguments.data) as directory:
         result, samples = run(arguments, Path(directory))
-    # The store holds every execution and so grows by them, its free pages must not. Those of the log are more or fewer
-    # by turns, as entries come and go: what cannot be had back shows in its file, which holds them too.
+    # The store's file is not checked, since it grows with every execution that it records. The log's free pages are not
+    # checked either, since they fluctuate with compaction; a leak there would show in the log's file size.
     grows = [
         name
         for name in ("own_mib", "log_mib", "store_free_mib")

@@ -1,6 +1,9 @@
-"""The worker's CPU time for a task, against a handler that decodes the same JSON: `python -m bench.task_cost`.
+"""Compares a worker's CPU time for a typed task with that for a plain handler that decodes the same JSON.
 
-This process is the worker of one real node. It drains both kinds in turns, and prints the median of the rounds' ratios.
+    python -m bench.task_cost
+
+This process is the worker of one real node, and alternates between batches of both kinds. `handler_us` and `task_us`
+are its CPU time per execution. `ratio` is task to handler, as the median over the rounds.
 """
 
 import argparse
@@ -61,7 +64,7 @@ def record_by_hand(_context: Context, payload: bytes) -> dict[str, Any]:
 def records(parts: list[Receipt]) -> None: ...
 
 
-# The task, the handler, and the arguments.
+# Each case has a task function, an equivalent plain handler, and the task's arguments.
 SHAPES: dict[str, tuple[Callable[..., Any], Callable[..., Any], tuple[Any, ...]]] = {
     "numbers": (numbers, numbers_by_hand, (1, 2)),
     "record": (record, record_by_hand, (ADA,)),
@@ -70,7 +73,7 @@ SHAPES: dict[str, tuple[Callable[..., Any], Callable[..., Any], tuple[Any, ...]]
 
 
 async def drain_us(app: Worker, spec: JobSpec, jobs: int) -> float:
-    """The CPU time of all this process's threads for one execution."""
+    """Creates and runs `jobs` jobs. Returns this process's CPU time per execution, over all threads."""
     app.client.create_many([spec] * jobs)
     began_s = time.process_time()
     serving = asyncio.create_task(app.serve())
@@ -101,8 +104,8 @@ async def compare(address: str, shape: str, *, inline: bool, jobs: int, rounds: 
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jobs", type=int, default=20_000, help="jobs of each drain")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--jobs", type=int, default=20_000, help="jobs per batch")
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
     with (

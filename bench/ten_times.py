@@ -1,6 +1,9 @@
-"""Compares each case at its usual size and at ten times that: `python -m bench.ten_times [--case NAME]`.
+"""Checks that costs grow linearly, by running each case at its usual size and at ten times that size.
 
-The exit code is 1 if the CPU time per unit or the memory grows too fast.
+    python -m bench.ten_times [--case NAME]
+
+The exit code is 1 if the CPU time per unit (job, worker or queue) more than doubles in any stage, or if memory grows
+more than tenfold.
 """
 
 import argparse
@@ -31,7 +34,8 @@ STATE_MACHINE_CASES = {
     "payloads": ten_times_state.payloads,
 }
 FACTOR = 10
-# Linear work gives 1 and quadratic work 10. Deeper trees, colder caches and noise need some room.
+# The cost per unit grows by a factor of 1 for linear work, and of 10 for quadratic work. The limit allows for deeper
+# B-trees, colder caches and noise.
 MOST_GROWTH_PER_UNIT = 2.0
 
 
@@ -40,7 +44,8 @@ def run(case: str, size: int, data: Path | None) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="raftsched-ten-times-", dir=data) as directory:
         if case in STATE_MACHINE_CASES:
             return measure(STATE_MACHINE_CASES[case](Path(directory), size), size, os.getpid())
-        # Sessions outlast the run, so that heartbeats can be measured by themselves.
+        # Sessions last longer than the run, so workers need no periodic heartbeats, and a heartbeat can be measured as
+        # a separate stage.
         with closing(Cluster(Path(directory), nodes=1, session_ttl_ms=HOUR_MS)) as cluster:
             cluster.start()
             return measure(NODE_CASES[case](cluster.addresses[1], size), size, cluster.nodes[1].pid)
@@ -59,7 +64,7 @@ def measure(stages: Iterator[str], size: int, pid: int) -> dict[str, Any]:
 
 
 def compare(usual: dict[str, Any], large: dict[str, Any]) -> dict[str, Any]:
-    """Stages that were too short for the system's clock have no growth."""
+    """Compares the results at both sizes. Skips stages that were too short to measure at the usual size."""
     growth = {
         stage: round(large["cpu_us_per_unit"][stage] / cpu_us, 2)
         for stage, cpu_us in usual["cpu_us_per_unit"].items()
@@ -71,15 +76,15 @@ def compare(usual: dict[str, Any], large: dict[str, Any]) -> dict[str, Any]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--case", choices=USUAL_SIZES, action="append", help="may be repeated (all)")
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies all sizes (1)")
-    parser.add_argument("--data", type=Path, help="where up to 27 GB are kept meanwhile (a temporary directory)")
-    parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
+    parser.add_argument("--data", type=Path, help="parent directory for up to 27 GB of data (a temporary directory)")
+    parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
     raise_open_files_limit()
     passed = True
-    # Each run gets a new process, so that its memory is its own.
+    # Each run gets a new process, so that earlier runs do not affect its memory measurement.
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as pool:
         for case in arguments.case or USUAL_SIZES:
             result = {"benchmark": "ten_times", "case": case, **describe_run(arguments.data)}

@@ -1,12 +1,18 @@
-"""The hot bucket, drained by raftsched and by peers: N jobs that do nothing, due at one instant.
+"""Compares the throughput of raftsched and other job queues ("peers") on no-op jobs that are all due at one instant.
 
     python -m bench.compare graphile-worker --jobs 100000
     python -m bench.compare all --jobs 100000 --runs 3
     python -m bench.compare all --midnight --runs 3
 
-The first time a peer is installed into a cache directory outside the repository ($RAFTSCHED_BENCH_CACHE). A round runs
-every system once, one after the other, so that what the machine does meanwhile meets all alike.
-docs/benchmark-methods.md says what is measured and where each peer's settings come from.
+On first use, a peer is installed into a cache directory outside the repository ($RAFTSCHED_BENCH_CACHE). Each round
+runs every system once, so that changes in the machine's speed affect all systems alike. The exit code is 1 if a system
+could not be measured. docs/benchmark-methods.md explains each peer's settings.
+
+Columns of the table:
+* copies: the number of servers that store each completion.
+* drain/s: jobs per second, from the due time until the last completion is durable.
+* raftsched is ... times as fast: the ratio of the median rates, and in parentheses the lowest and highest ratio within
+  one round.
 """
 
 import argparse
@@ -37,7 +43,7 @@ def mixed_load(jobs: int) -> MixedLoad:
 
 
 def run_raftsched(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
-    """The same with raftsched, in processes of its own. Raises RuntimeError."""
+    """Measures one run of raftsched, with new nodes and workers. Raises RuntimeError if the run fails."""
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as directory:
         if arguments.midnight:
             mixed = midnight.one_run(mixed_load(jobs), Path(directory) / "cluster")
@@ -47,13 +53,13 @@ def run_raftsched(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
         command += [f"--lead-s={arguments.lead_s}"] if arguments.lead_s else []
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise RuntimeError(f"raftsched's own run failed: {(done.stdout + done.stderr)[-2_000:]}")
+        raise RuntimeError(f"the raftsched run failed: {(done.stdout + done.stderr)[-2_000:]}")
     result: dict[str, Any] = json.loads(done.stdout)["runs"][0]
     return {**result, "cpu_us_per_execution": result["cpu_us_per_execution"]["total"]}
 
 
 def run_peer(name: str, jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
-    """Raises CannotInstall, RuntimeError or AssertionError."""
+    """Installs a peer if necessary, and measures one run. Raises CannotInstall, RuntimeError or AssertionError."""
     peer = PEERS[name]()
     peer.install()
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-", ignore_cleanup_errors=True) as directory:
@@ -75,7 +81,7 @@ def describe(name: str, arguments: argparse.Namespace) -> dict[str, Any]:
 
 
 def rounds(names: list[str], arguments: argparse.Namespace) -> Iterator[tuple[int, str, dict[str, Any]]]:
-    """(round, system, result or error) of every run, as it ends."""
+    """Runs all rounds, and yields (round number, system, result) after each run. A failed run's result has "error"."""
     uninstallable: set[str] = set()
     for number in range(1, arguments.runs + 1):
         for name in names:
@@ -95,18 +101,24 @@ def rounds(names: list[str], arguments: argparse.Namespace) -> Iterator[tuple[in
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("system", choices=["all", OWN, *PEERS], nargs="+", help="which to run, in this order")
+    parser.add_argument("system", choices=["all", OWN, *PEERS], nargs="+", help="systems to run, in this order")
     parser.add_argument("--jobs", type=int, default=100_000)
-    parser.add_argument("--midnight", action="store_true", help="a mixed midnight, among four times as many jobs")
-    parser.add_argument("--slow-jobs", type=int, default=20_000, help="at most so many for the slow peers (20,000)")
+    parser.add_argument("--midnight", action="store_true", help="run the mixed workload of bench.midnight")
+    parser.add_argument("--slow-jobs", type=int, default=20_000, help="job limit for Celery and Procrastinate (20,000)")
     parser.add_argument("--runs", type=int, default=1, help="rounds; the table has medians (1)")
     parser.add_argument("--workers", type=int, default=2, help="worker processes of each system (2)")
-    parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5), help="of raftsched (3)")
-    parser.add_argument("--lead-s", type=float, help="from the first create to the due time (by the number of jobs)")
-    parser.add_argument("--patience-s", type=float, default=600.0, help="give a peer up so long after the due time")
-    parser.add_argument("--out", type=Path, help="directory for JSON and table (bench/results when all are run)")
+    parser.add_argument("--nodes", type=int, default=3, choices=(1, 3, 5), help="raftsched nodes (3)")
+    parser.add_argument("--lead-s", type=float, help="seconds from the first create to the due time (estimated)")
+    parser.add_argument(
+        "--timeout-s",
+        "--patience-s",  # released name
+        type=float,
+        default=600.0,
+        help="give up on a peer this long after the due time (600)",
+    )
+    parser.add_argument("--out", type=Path, help="directory for the JSON and table (bench/results for 'all')")
     arguments = parser.parse_args()
-    # Ended from outside, it stops what it started all the same.
+    # Turn SIGTERM into SystemExit, so that the cleanup code stops all child processes.
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))
     supported = [OWN, *(name for name, peer in PEERS.items() if peer.supports_mixed_workload or not arguments.midnight)]
     names = supported if "all" in arguments.system else list(dict.fromkeys(arguments.system))

@@ -1,5 +1,7 @@
-"""Gets what a peer needs into a cache directory outside the repository: packages of npm and PyPI in pinned versions,
-and Debian's builds of database servers. Nothing is installed into the system, so that no one needs to be root.
+"""Installs the software that the compared systems need into a cache directory outside the repository.
+
+It installs pinned npm and PyPI packages, and unpacks Debian's builds of the database servers. Nothing is installed
+system-wide, so root is not required.
 """
 
 import os
@@ -11,17 +13,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 CACHE_VARIABLE = "RAFTSCHED_BENCH_CACHE"
-# A registry that hangs must not hold up the other peers.
+# A package registry that hangs must not block the measurement of the other systems.
 INSTALL_TIMEOUT_S = 600.0
 
 
 class CannotInstall(Exception):
-    """Something that a peer needs is not to be had here; the text says what, and the tool's own last words."""
+    """A required package could not be installed. The message names it, and quotes the end of the tool's output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Programs:
-    """Server programs by name, and what their environment needs."""
+    """The directory of a server's executables, and the environment variables that they need."""
 
     directory: Path
     environment: Mapping[str, str]
@@ -31,9 +33,9 @@ class Programs:
 
 
 def cache_directory() -> Path:
-    """Made when it is not there; a user that servers run as may read it."""
+    """Returns the cache directory, and creates it if necessary."""
     given = os.environ.get(CACHE_VARIABLE)
-    # The home of root is closed to the user as whom PostgreSQL has to run.
+    # PostgreSQL refuses to run as root, and the user that it runs as instead cannot read root's home directory.
     home = Path("/var/cache") if os.geteuid() == 0 else Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"))
     directory = Path(given) if given else home / "raftsched-bench"
     directory.mkdir(parents=True, exist_ok=True)
@@ -41,7 +43,7 @@ def cache_directory() -> Path:
 
 
 def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
-    """Raises CannotInstall."""
+    """Runs an installer command. Raises CannotInstall if it fails or times out."""
     try:
         done = subprocess.run(
             command,
@@ -60,7 +62,10 @@ def run_tool(command: Sequence[str], cwd: Path | None = None) -> None:
 
 
 def _prepare_install(directory: Path, wanted: Sequence[str]) -> bool:
-    """Whether these are still to be installed; if so the directory is empty. `_record_installed` says that it is done."""
+    """Returns False if `wanted` is already installed in `directory`.
+
+    Otherwise empties the directory and returns True; the caller then installs, and calls `_record_installed`.
+    """
     marker = directory / "installed.txt"
     if marker.exists() and marker.read_text().split() == list(wanted):
         return False
@@ -74,10 +79,10 @@ def _record_installed(directory: Path, wanted: Sequence[str]) -> None:
 
 
 def npm_packages(peer: str, wanted: Sequence[str]) -> Path:
-    """The directory for NODE_PATH. `wanted` are names with versions. Raises CannotInstall."""
+    """Installs npm packages, given as name@version. Returns the directory for NODE_PATH. Raises CannotInstall."""
     for tool in ("node", "npm"):
         if shutil.which(tool) is None:
-            raise CannotInstall(f"{tool} is not there: install Node.js 20 or newer")
+            raise CannotInstall(f"{tool} is missing: install Node.js 20 or newer")
     directory = cache_directory() / f"npm-{peer}"
     if _prepare_install(directory, wanted):
         (directory / "package.json").write_text('{"private": true}\n')
@@ -87,7 +92,7 @@ def npm_packages(peer: str, wanted: Sequence[str]) -> Path:
 
 
 def python_packages(peer: str, wanted: Sequence[str]) -> Path:
-    """The directory with the commands of a virtual environment of the peer's own. Raises CannotInstall."""
+    """Installs PyPI packages into a separate virtual environment. Returns its bin directory. Raises CannotInstall."""
     directory = cache_directory() / f"pip-{peer}"
     if _prepare_install(directory, wanted):
         run_tool([sys.executable, "-m", "venv", str(directory)])
@@ -97,7 +102,7 @@ def python_packages(peer: str, wanted: Sequence[str]) -> Path:
 
 
 def postgresql() -> Programs:
-    """PostgreSQL 15: this machine's own, else Debian's. Raises CannotInstall."""
+    """Returns the system's PostgreSQL 15, or else unpacks Debian's. Raises CannotInstall."""
     installed = Path("/usr/lib/postgresql/15/bin")
     if (installed / "postgres").exists() and (installed / "psql").exists():
         return Programs(installed, {})
@@ -106,7 +111,7 @@ def postgresql() -> Programs:
 
 
 def redis() -> Programs:
-    """Redis: this machine's own, else Debian's. Raises CannotInstall."""
+    """Returns the system's Redis, or else unpacks Debian's. Raises CannotInstall."""
     installed = shutil.which("redis-server")
     if installed:
         return Programs(Path(installed).parent, {})
@@ -115,18 +120,21 @@ def redis() -> Programs:
 
 
 def unpacked(name: str, packages: Sequence[str], programs: str) -> Programs:
-    """Debian packages, downloaded and unpacked below the cache directory. Raises CannotInstall."""
+    """Downloads Debian packages and unpacks them in the cache.
+
+    `programs` is the relative path of their executables. Raises CannotInstall.
+    """
     directory = cache_directory() / f"debian-{name}"
     if _prepare_install(directory, packages):
         for tool in ("apt-get", "dpkg-deb"):
             if shutil.which(tool) is None:
-                raise CannotInstall(f"{name} is not there, and this is no Debian to get it from: install it")
+                raise CannotInstall(f"{name} is missing, and {tool} is not available to fetch it: install {name}")
         try:
             run_tool(["apt-get", "download", "--quiet", *packages], directory)
         except CannotInstall:
             if os.geteuid() != 0:
                 raise
-            # The lists may be missing or old.
+            # apt's package lists may be missing or outdated.
             run_tool(["apt-get", "update", "--quiet"])
             run_tool(["apt-get", "download", "--quiet", *packages], directory)
         for archive in sorted(directory.glob("*.deb")):

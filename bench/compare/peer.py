@@ -1,4 +1,8 @@
-"""One drain of one peer: N jobs that are due at one instant, until all completions are recorded durably."""
+"""Measures one run of a peer, which is another job queue that raftsched is compared with.
+
+A run creates jobs that are all due at one instant, and lasts until the peer's server has durably recorded every
+completion. `Peer` is the interface that peers.py implements for each system.
+"""
 
 import json
 import math
@@ -23,15 +27,15 @@ from tests.waiting import until
 SCRIPTS = Path(__file__).parent / "scripts"
 
 QUIET_BEFORE_DUE_S = 1.0
-# While handlers are still being called only the size of their notes is looked at; then the server is asked, so that
-# asking costs nothing that would be missing to the peer.
+# Until all handlers have started, the benchmark polls only the sizes of the workers' start logs. It queries the server
+# only after that, so that the queries do not slow the peer down.
 POLL_INTERVAL_S = 0.02
 QUERY_INTERVAL_S = 0.005
 
 
 @dataclass
 class RunProcesses:
-    """The processes of one run and where they write."""
+    """The worker processes of one run, and the directory that they write to."""
 
     directory: Path
     workers: list[subprocess.Popen[bytes]] = field(default_factory=list)
@@ -44,7 +48,7 @@ class RunProcesses:
         return {**os.environ, "BENCH_URL": url, "BENCH_STARTS": str(self.starts_directory), **more}
 
     def stop_workers(self) -> None:
-        """Ends them and all they started."""
+        """Stops the workers and their child processes."""
         for worker in self.workers:
             worker.send_signal(signal.SIGTERM)
         while self.workers:
@@ -57,23 +61,23 @@ class RunProcesses:
 
 
 class Peer(ABC):
-    """What the measuring needs to know of a peer. A peer is installed once, and started anew for every run."""
+    """How to install, start and observe another job queue. It is installed once, and restarted for every run."""
 
     name: ClassVar[str]
     packages: ClassVar[Sequence[str]]
     store: ClassVar[str]
-    # Creation is never slower than this, which decides how far ahead the jobs are due.
+    # A lower bound for the rate of job creation. It determines how far in the future the jobs are due.
     slowest_create_per_s: ClassVar[int]
-    # One that needs minutes for what others do in seconds is measured with fewer jobs.
+    # A slow peer would need minutes for a run, so it is measured with at most --slow-jobs jobs.
     is_slow: ClassVar[bool] = False
-    # Whether its scripts take the jobs of a mixed midnight, from the file that BENCH_MIXED names.
+    # Whether the peer's scripts can run the mixed workload, which they read from the file named by BENCH_MIXED.
     supports_mixed_workload: ClassVar[bool] = False
     worker_settings: ClassVar[Mapping[str, Any]]
     server_settings: ClassVar[Mapping[str, str]]
 
     @abstractmethod
     def install(self) -> None:
-        """Raises CannotInstall."""
+        """Installs the peer's packages, unless they are cached. Raises CannotInstall."""
 
     @abstractmethod
     def start_server(self, directory: Path) -> None: ...
@@ -88,15 +92,15 @@ class Peer(ABC):
 
     @abstractmethod
     def prepare(self, environment: Mapping[str, str]) -> None:
-        """Once the server runs: tables and the like."""
+        """Creates the schema, if the peer needs one. Called after the server has started."""
 
     @abstractmethod
     def run_maintenance(self) -> None:
-        """After the jobs were created: what the server would do by itself if they came due later."""
+        """Runs the maintenance, such as VACUUM, that the server would do by itself if the jobs were due much later."""
 
     @abstractmethod
     def create_command(self) -> list[str]:
-        """To be followed by the number of jobs and the due time in ms."""
+        """Returns the command that creates jobs. The caller appends the number of jobs and the due time in ms."""
 
     @abstractmethod
     def worker_commands(self, workers: int) -> list[list[str]]: ...
@@ -113,7 +117,7 @@ class Peer(ABC):
 
 
 def run_checked(command: Sequence[str], environment: Mapping[str, str]) -> None:
-    """Raises RuntimeError with the end of what the command said."""
+    """Runs a command. If it fails, raises RuntimeError with the end of its output."""
     done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if done.returncode:
         output = (done.stdout + done.stderr).decode(errors="replace")[-2_000:]
@@ -133,7 +137,11 @@ def read_start_times(directory: Path) -> "array[float]":
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What one run consists of. `lead_s` is from the first create to the due time, by the number of jobs if None."""
+    """The parameters of one run.
+
+    `lead_s` is the time from the first create to the due time; None derives it from the number of jobs. `mixed` selects
+    the mixed workload instead of no-op jobs.
+    """
 
     jobs: int
     workers: int
@@ -151,7 +159,7 @@ def write_mixed(load: midnight.Load, path: Path) -> None:
 
 
 def measure(peer: Peer, load: Load, directory: Path) -> dict[str, Any]:
-    """One run, in an empty directory. Whatever it started has ended when it returns."""
+    """Measures one run, using the empty `directory`. Stops all processes that it started before it returns."""
     running = RunProcesses(directory)
     running.starts_directory.mkdir()
     peer.start_server(directory / "server")
@@ -194,8 +202,8 @@ def _drain(peer: Peer, running: RunProcesses, load: Load, environment: Mapping[s
     peer.run_maintenance()
     quiet_from_ms = due_ms - QUIET_BEFORE_DUE_S * 1_000
     if now_ms() > quiet_from_ms:
-        raise RuntimeError(f"creating took {create_s:.1f} s, too long before the due time: give --lead-s")
-    until(lambda: now_ms() >= quiet_from_ms, "it is almost due", lead_s + 10)
+        raise RuntimeError(f"creating took {create_s:.1f} s, which is too close to the due time: raise --lead-s")
+    until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", lead_s + 10)
     pids = [peer.server_pid, *(worker.pid for worker in running.workers)]
     before = sum(read_process(pid).cpu_s for pid in pids)
 

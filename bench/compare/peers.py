@@ -1,6 +1,6 @@
-"""The peers: what to install, how they are started, and when each has recorded all completions.
+"""The job queues that raftsched is compared with: their packages, commands, and queries for unfinished jobs.
 
-docs/benchmark-methods.md says where every setting comes from.
+docs/benchmark-methods.md gives the source of every setting.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ from bench.compare.servers import Postgresql, Redis
 class _OnPostgresql(Peer):
     store = "PostgreSQL 15, fsync"
     server_settings = Postgresql.settings
-    # True when not one row is left for which this holds.
+    # An SQL table name and WHERE clause that select the unfinished jobs.
     pending: ClassVar[str]
 
     def start_server(self, directory: Path) -> None:
@@ -42,7 +42,7 @@ class _OnPostgresql(Peer):
 class _OnRedis(Peer):
     store = "Redis, appendfsync always"
     server_settings = Redis.settings
-    # Each of these commands answers with the number of jobs that are not completed.
+    # Redis commands that each return a count of unfinished jobs.
     pending: ClassVar[tuple[str, ...]]
 
     def start_server(self, directory: Path) -> None:
@@ -60,10 +60,10 @@ class _OnRedis(Peer):
         return not any(self._server.run_query(*command.split()) for command in self.pending)
 
     def prepare(self, environment: Mapping[str, str]) -> None:
-        """Nothing: Redis has no tables."""
+        """Does nothing, since Redis has no schema."""
 
     def run_maintenance(self) -> None:
-        """Nothing: Redis keeps no statistics and no old versions."""
+        """Does nothing, since Redis keeps neither planner statistics nor old row versions."""
 
     def stop_server(self) -> None:
         self._server.close()
@@ -93,7 +93,7 @@ class GraphileWorker(_InNode, _OnPostgresql):
     packages = ("graphile-worker@0.18.0",)
     slowest_create_per_s = 10_000
     supports_mixed_workload = True
-    # Completed jobs are deleted. Retries that are not due yet are left out, in its favour.
+    # graphile-worker deletes completed jobs. In its favour, the run does not wait for retries that are not due yet.
     pending = "graphile_worker._private_jobs WHERE run_at <= now()"
     worker_settings: ClassVar[Mapping[str, Any]] = {
         "concurrentJobs": 24,
@@ -118,7 +118,7 @@ class BullMq(_InNode, _OnRedis):
     name = "bullmq"
     packages = ("bullmq@6.7.0", "ioredis@6.0.0")
     slowest_create_per_s = 8_000
-    # Completed jobs are removed.
+    # BullMQ is configured to remove completed jobs, so all of these counts reach 0.
     pending = ("ZCARD bull:hot:delayed", "LLEN bull:hot:wait", "LLEN bull:hot:active", "ZCARD bull:hot:prioritized")
     worker_settings: ClassVar[Mapping[str, Any]] = {"concurrency": 100, "removeOnComplete": True}
 
@@ -159,7 +159,7 @@ class Celery(_InPython, _OnRedis):
     packages = ("celery[redis]==5.7.0",)
     slowest_create_per_s = 400
     is_slow = True
-    # Acknowledged messages are removed.
+    # Celery removes acknowledged messages, so both counts reach 0.
     pending = ("LLEN celery", "HLEN unacked")
     worker_settings: ClassVar[Mapping[str, Any]] = {
         "pool": "prefork",

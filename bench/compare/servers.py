@@ -1,6 +1,4 @@
-"""PostgreSQL and Redis for one run: on a free port, with a data directory of their own, durable, and gone
-afterwards.
-"""
+"""Runs a temporary PostgreSQL or Redis server for one benchmark run, on a free port and with durable writes."""
 
 import os
 import pwd
@@ -15,9 +13,9 @@ from bench.compare.packages import Programs, postgresql, redis
 from tests.cluster.processes import free_ports
 from tests.waiting import until
 
-# What PostgreSQL's own manual advises for a server of its own ("Resource Consumption", "WAL Configuration"): a quarter
-# of the memory, here bounded since others need it too, and checkpoints that are rare enough. fsync, full_page_writes
-# and synchronous_commit stay on, as they are by default.
+# These follow the PostgreSQL manual's advice for a dedicated server ("Resource Consumption", "WAL Configuration"):
+# infrequent checkpoints, and a quarter of the memory for buffers, capped here because other processes share the
+# machine. fsync, full_page_writes and synchronous_commit keep their default, on.
 POSTGRESQL_SETTINGS = {
     "shared_buffers": "1GB",
     "max_wal_size": "4GB",
@@ -25,14 +23,15 @@ POSTGRESQL_SETTINGS = {
     "wal_buffers": "16MB",
     "max_connections": "100",
 }
-# Redis' manual ("Redis persistence") on losing nothing that was confirmed; "noeviction" is what every queue asks for.
+# According to "Redis persistence" in the Redis manual, only these settings lose no acknowledged write. Job queues also
+# require "noeviction".
 REDIS_SETTINGS = {"appendonly": "yes", "appendfsync": "always", "save": "", "maxmemory-policy": "noeviction"}
 
 _STOP_TIMEOUT_S = 30.0
 
 
 def _server_user() -> str | None:
-    """Whom PostgreSQL runs as: it refuses to be root. None: whoever we are."""
+    """Returns the user to run PostgreSQL as, since it refuses to run as root. None means the current user."""
     if os.geteuid() != 0:
         return None
     names = {entry.pw_name for entry in pwd.getpwall()}
@@ -49,7 +48,10 @@ def _stop(process: subprocess.Popen[bytes], number: signal.Signals) -> None:
 
 
 class Postgresql:
-    """Serves when it is made. Raises CannotInstall, or AssertionError when it does not start."""
+    """A PostgreSQL server. The constructor starts it and waits until it accepts queries.
+
+    Raises CannotInstall, or AssertionError if it does not start.
+    """
 
     settings: Mapping[str, str] = {
         "fsync": "on",
@@ -64,7 +66,7 @@ class Postgresql:
         directory.mkdir()
         if self._user is not None:
             shutil.chown(directory, self._user)
-            # Temporary directories are closed to other users; this one must be reached.
+            # Temporary directories are private by default, but the server's user must be able to traverse this one.
             directory.parent.chmod(0o711)
         self._log = directory.parent / "postgresql.log"
         data, (self.port,) = directory / "data", free_ports(1)
@@ -91,7 +93,7 @@ class Postgresql:
         return self._process.pid
 
     def run_query(self, query: str) -> str:
-        """The one value that a query without newlines yields, through a session that stays open."""
+        """Runs a one-line query in a persistent psql session, and returns its single value."""
         if self._session is None:
             command = [self._programs.path("psql"), "--no-psqlrc", "--quiet", "--tuples-only", "--no-align", self.url]
             self._session = subprocess.Popen(
@@ -111,7 +113,7 @@ class Postgresql:
         if self._session is not None:
             self._session.kill()
             self._session.wait()
-        # SIGINT is the "fast" shutdown: sessions are ended.
+        # SIGINT requests PostgreSQL's "fast" shutdown, which closes open sessions.
         _stop(self._process, signal.SIGINT)
 
     def _is_ready(self) -> bool:
@@ -134,13 +136,16 @@ class Postgresql:
                 cwd="/",
                 env={**os.environ, **self._programs.environment},
                 user=self._user,
-                # Ctrl-C is for the benchmark, which stops the server itself.
+                # Keep Ctrl-C from reaching the server. The benchmark handles it, and stops the server itself.
                 start_new_session=True,
             )
 
 
 class Redis:
-    """Serves when it is made. Raises CannotInstall, or AssertionError when it does not start."""
+    """A Redis server. The constructor starts it and waits until it accepts commands.
+
+    Raises CannotInstall, or AssertionError if it does not start.
+    """
 
     settings: Mapping[str, str] = REDIS_SETTINGS
 
@@ -185,7 +190,7 @@ class Redis:
         return self._process.pid
 
     def run_query(self, *command: str) -> int:
-        """The answer to a command that answers with a number."""
+        """Sends a command that has an integer reply, and returns that integer."""
         if self._socket is None:
             self._socket = socket.create_connection(("127.0.0.1", self.port))
         self._socket.sendall(" ".join(command).encode() + b"\r\n")

@@ -1,4 +1,4 @@
-"""Several runs of several systems as one table: medians, ranges, and how many times faster raftsched is."""
+"""Summarizes the runs of all systems in one Markdown table: medians, ranges and speed relative to raftsched."""
 
 from collections.abc import Mapping, Sequence
 from statistics import median
@@ -17,7 +17,7 @@ HEADINGS = (
 
 
 def summarize(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What several runs of one system say together."""
+    """Returns the medians of one system's runs, and the range of their rates."""
     rates = [run["drain_per_s"] for run in runs]
     return {
         "jobs": runs[0]["jobs"],
@@ -30,7 +30,9 @@ def summarize(runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def with_ratios(systems: dict[str, dict[str, Any]], own: str) -> dict[str, dict[str, Any]]:
-    """Adds to each peer how many times faster `own` drained: by the medians, and within one round (min–max)."""
+    """Adds `times_as_fast` to every system but `own`: the ratio of the median rate of `own` to that system's, and the
+    lowest and highest ratio within one round.
+    """
     if "drain_per_s" not in systems.get(own, {}):
         return systems
     mine = systems[own]["drain_per_s"]
@@ -47,13 +49,13 @@ def with_ratios(systems: dict[str, dict[str, Any]], own: str) -> dict[str, dict[
 def _rounds(
     systems: Mapping[str, Mapping[str, Any]], first: str, second: str
 ) -> list[tuple[Mapping[str, Any], Mapping[str, Any]]]:
-    """The runs of both that belong to the same round: they stood next to each other in time."""
+    """Pairs the runs of two systems by round. Runs of one round were close in time, so they compare fairly."""
     by_round = {run["round"]: run for run in systems[second].get("each", ())}
     return [(run, by_round[run["round"]]) for run in systems[first].get("each", ()) if run["round"] in by_round]
 
 
 def markdown(systems: Mapping[str, Mapping[str, Any]]) -> str:
-    """The fastest first; what could not be measured last, with the reason."""
+    """Returns the table, with the fastest system first. The errors of failed runs follow below it."""
     measured = [(name, system) for name, system in systems.items() if "drain_per_s" in system]
     measured.sort(key=lambda pair: -pair[1]["drain_per_s"]["median"])
     lines = [_row(HEADINGS), _row(["---"] * len(HEADINGS))]

@@ -1,7 +1,19 @@
-"""A mixed midnight on three nodes with two workers, in turns with plain jobs.
+"""Measures the mixed workload on three nodes with two workers, and compares it with plain no-op jobs.
 
-python -m bench.midnight [--due 100000] [--registered 400000] [--also keys] [--spread-s 10] [--mixes 20] [--rounds 3]
-python -m bench.midnight --protected    # in turns with the same load under TLS, the cluster secret and tokens
+    python -m bench.midnight [--due 100000] [--registered 400000] [--also keys] [--spread-s 10] [--mixes 20]
+    python -m bench.midnight --protected
+
+The mixed workload consists of jobs with many different settings that all come due at once, as they do at midnight. A
+trait is a group of such settings; docs/benchmark-methods.md lists the traits.
+
+Output fields:
+* drain_per_s: executions per second, from the first due time until the last completion is confirmed.
+* of_plain: the median ratio of that rate to the rate of the preceding run of plain jobs.
+* of_open: with --protected, the median ratio to the rate of a cluster without TLS and authentication.
+* last_late_s: the time from the last due time until the last completion is confirmed.
+* node_mib: the highest private memory of any node.
+
+`python -m bench.hot_bucket --help` explains the other fields.
 """
 
 import argparse
@@ -30,7 +42,7 @@ def measure(load: Load, arguments: argparse.Namespace, *, protected: bool = Fals
 
 
 def compare_protected(load: Load, arguments: argparse.Namespace) -> dict[str, Any]:
-    """A protected run counts against the open run of its round. The two take turns at going first."""
+    """Runs the load with and without TLS and authentication in each round, alternating which comes first."""
     runs = []
     for number in range(arguments.rounds):
         order = (True, False) if number % 2 else (False, True)
@@ -41,7 +53,7 @@ def compare_protected(load: Load, arguments: argparse.Namespace) -> dict[str, An
 
 
 def run_interleaved(loads: Sequence[Load], arguments: argparse.Namespace) -> list[dict[str, Any]]:
-    """Each round runs every load. A run counts against the run of plain jobs before it."""
+    """Runs every load in each round, and compares each run with the most recent run of plain jobs."""
     plain = hot_bucket.parse([f"--jobs={PLAIN_JOBS}", f"--python={arguments.plain_python or arguments.python}"])
     runs: list[list[dict[str, Any]]] = [[] for _ in loads]
     for _ in range(arguments.rounds):
@@ -70,11 +82,14 @@ def main() -> None:
     add_options(parser)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument(
-        "--creates-per-s", type=float, default=SLOWEST_CREATES_PER_S, help="the slowest expected; sets the due time"
+        "--creates-per-s",
+        type=float,
+        default=SLOWEST_CREATES_PER_S,
+        help="lowest expected create rate; sets the due time",
     )
     parser.add_argument("--python", default=sys.executable, help="interpreter of nodes and workers")
-    parser.add_argument("--plain-python", help="the same for the plain jobs (--python)")
-    parser.add_argument("--protected", action="store_true", help="compare a protected cluster with an open one")
+    parser.add_argument("--plain-python", help="interpreter for the runs of plain jobs (--python)")
+    parser.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
     parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in bench/results")
     arguments = parser.parse_args()
     if arguments.protected:

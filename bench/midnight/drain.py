@@ -1,4 +1,4 @@
-"""One mixed midnight on three nodes with two workers."""
+"""Measures one run of the mixed workload on three nodes with two workers."""
 
 import math
 import sys
@@ -19,9 +19,9 @@ from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
-# The due time leaves room to create ordinary jobs at this rate.
+# The due time is far enough ahead to create jobs with the default traits at this rate.
 SLOWEST_CREATES_PER_S = 10_000
-# The jobs that are not due come due after 25 minutes.
+# A run must finish before the remaining jobs come due, which begins 25 minutes after the due time.
 _TIMEOUT_S = 1_200
 _WORKFLOWS_AT_ONCE = 16
 
@@ -39,6 +39,7 @@ def register(cluster: Cluster, load: Load, due_ms: int) -> None:
 
 
 def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
+    """Whether all due executions have fired and run, and no retry is still scheduled."""
     status = cluster.status(1)
     if status is None or completed(status) < load.due:
         return False
@@ -66,10 +67,10 @@ def one_run(
         create_s, quiet_from_ms = time.time() - began_s, due_ms - QUIET_BEFORE_DUE_S * 1_000
         if now_ms() > quiet_from_ms:
             raise SystemExit(f"creating took {create_s:.1f} s, past the due time: give a lower --creates-per-s")
-        until(lambda: now_ms() >= quiet_from_ms, "it is almost due", lead_s + 10)
+        until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", lead_s + 10)
         before = take_snapshot(cluster)
         with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
-            until(lambda: is_over(cluster, load, due_ms), "everything has run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
+            until(lambda: is_over(cluster, load, due_ms), "all jobs have run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
         after = take_snapshot(cluster)
         cluster.wait_equal_digests()
         for worker in workers:

@@ -1,10 +1,13 @@
-"""The worker of the mixed midnight: plain functions that read their payload and return a result."""
+"""The worker application of the mixed workload.
+
+Its handlers are plain functions that read a JSON payload and return a result.
+"""
 
 from bench.midnight.load import HANDLERS, QUEUES
 from bench.support.worker_log import record_confirmations, record_start
 from raftsched.client import Context, Worker
 
-# The command line says which nodes.
+# This address is a placeholder. The worker's command line supplies the real nodes.
 app = Worker(["127.0.0.1:1"], queues=QUEUES)
 record_confirmations(lambda: app.stats.confirmed)
 
@@ -15,7 +18,7 @@ def send(context: Context, payload: bytes) -> dict[str, int] | None:
         return None
     order = context.json()
     if order["fails"] and context.attempt == 1:
-        raise ConnectionError(f"no answer for customer {order['customer']}")
+        raise ConnectionError(f"no response for customer {order['customer']}")
     return {"sent": order["customer"]}
 
 

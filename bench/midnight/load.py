@@ -1,4 +1,8 @@
-"""The jobs of a mixed midnight. A mix is a set of traits, and each trait gives the jobs some settings."""
+"""Generates the jobs of the mixed workload.
+
+A trait is a named group of job settings, such as "tenants" or "failures". A mix is the set of traits that one run uses.
+docs/benchmark-methods.md describes each trait.
+"""
 
 import argparse
 import random
@@ -13,7 +17,7 @@ QUEUES = ("default", "mail", "reports")
 HANDLERS = 20
 DEFAULT_TRAITS = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
 EXTRA_TRAITS = ("keys", "limits", "labels", "schedules", "policies", "deadlines", "retention", "workflows")
-# With the trait "limits": the concurrency and the weight of the largest tenants.
+# The concurrency limit and weight of the 30 largest tenants, for the trait "limits".
 TENANT_LIMITS = {f"t{number}": (2_000, 1 + number % 3) for number in range(1, 31)}
 WORKFLOW_NODES = 4
 
@@ -21,13 +25,13 @@ _ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "America/Sao
 _RETRY = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=100), jitter=0.5)
 _FAILING_SHARE = 0.02
 _WORKFLOW_SHARE = 0.1
-# A rare policy or deadline is set for this share of the jobs.
+# The fraction of jobs that the traits "policies" and "deadlines" affect.
 _RARE_SHARE = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """`due` executions come due over `spread_s` seconds. Their jobs lie at random among `registered` jobs."""
+    """A workload of `registered` jobs, of which `due` randomly chosen ones come due within `spread_s` seconds."""
 
     due: int
     registered: int
@@ -41,12 +45,12 @@ class Load:
 
     @property
     def create_effort(self) -> float:
-        """The time that creating this load takes, in ordinary jobs."""
+        """The estimated cost of creating this load, in units of one job with the default traits."""
         each = 1 + 1.4 * ("keys" in self.traits) + 1.8 * ("schedules" in self.traits)
         return (self.registered + 20 * self.workflow_count) * each
 
     def jobs(self, due_time: datetime) -> Iterator[JobSpec]:
-        """All jobs outside workflows. The jobs that are not due follow half an hour later."""
+        """Yields all jobs that are not in workflows. Those not chosen to be due first run about half an hour later."""
         rng, in_workflows = random.Random(self.seed), self.workflow_count * WORKFLOW_NODES
         count = self.registered - in_workflows
         chosen = set(rng.sample(range(count), self.due - in_workflows))
@@ -56,7 +60,7 @@ class Load:
             yield JobSpec(**self._schedule(rng, number, first), **self._settings(rng, number))
 
     def workflows(self, due_time: datetime) -> Iterator[list[Node]]:
-        """Each workflow is a root with some nodes that wait for it."""
+        """Yields the steps of each workflow: one root, and three steps that depend on the root."""
         rng = random.Random(self.seed)
         for first in range(self.registered, self.registered + self.workflow_count * WORKFLOW_NODES, WORKFLOW_NODES):
             root, *others = (self._settings(rng, first + at) for at in range(WORKFLOW_NODES))
@@ -107,12 +111,12 @@ class Load:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--due", type=int, default=100_000, help="executions that come due (100,000)")
-    parser.add_argument("--registered", type=int, help="jobs in all (four times --due)")
-    parser.add_argument("--without", nargs="+", default=[], choices=DEFAULT_TRAITS, help="ordinary traits to leave out")
-    parser.add_argument("--also", nargs="+", default=[], choices=EXTRA_TRAITS, help="further traits")
-    parser.add_argument("--each", action="store_true", help="first a load for each trait of --also alone")
-    parser.add_argument("--spread-s", type=int, default=1, help="the jobs come due over so many seconds (1)")
-    parser.add_argument("--mixes", type=int, default=0, help="so many mixes of traits, drawn at random")
+    parser.add_argument("--registered", type=int, help="total number of jobs (four times --due)")
+    parser.add_argument("--without", nargs="+", default=[], choices=DEFAULT_TRAITS, help="default traits to omit")
+    parser.add_argument("--also", nargs="+", default=[], choices=EXTRA_TRAITS, help="traits to add")
+    parser.add_argument("--each", action="store_true", help="first run each trait of --also separately")
+    parser.add_argument("--spread-s", type=int, default=1, help="the jobs come due over this many seconds (1)")
+    parser.add_argument("--mixes", type=int, default=0, help="run this many random sets of traits")
     parser.add_argument("--seed", type=int, default=1)
 
 

@@ -1,6 +1,8 @@
-"""CPU time of the state machine for each execution of a mixed midnight, without Raft, gRPC or workers.
+"""Measures the state machine's CPU time per execution of the mixed workload, without Raft, gRPC or workers.
 
-python -m bench.midnight.state [--due 100000] [--also keys] [--mixes 20] [--profile]
+    python -m bench.midnight.state [--due 100000] [--also keys] [--mixes 20] [--profile]
+
+It prints one JSON object per load. `us` has the microseconds per execution for each command, and for store commits.
 """
 
 import argparse
@@ -28,9 +30,10 @@ from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
 
 DUE_MS = START_MS + 60_000
 STAGES = ("fire", "lease", "ack", "fail", "commit")
-# The simulated clock moves as if so many executions ended in a second, and the state is committed every 600 ms.
+# The simulated clock advances as if this many executions finished per second. At that pace, the store is committed
+# every 600 ms.
 PACE_PER_S = 20_000
-# Workers hold so many leases at once.
+# The number of leases that the simulated workers have in flight.
 LEASES_IN_FLIGHT = 6
 _CREATED_AT_ONCE = 5_000
 
@@ -54,7 +57,7 @@ def register(bench: Bench, load: Load) -> None:
 
 
 def drain(bench: Bench, load: Load, lease_size: int) -> None:
-    """Fires what is due, and leases and reports in turn, as the pumps and two busy workers do."""
+    """Runs all due executions, with the sequence of commands that a node and two busy workers would produce."""
     bench.now_ms = DUE_MS
     opening = command_pb2.Command(open_session={"worker": "bench", "queues": QUEUES, "ttl_ms": 3_600_000})
     opened = bench.apply("other", opening, 0)
@@ -81,13 +84,16 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
 
 
 def _report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
-    """Ends some executions of a lease as the handlers would, and returns the number of successes."""
+    """Reports the lease's executions at the indexes `places`, as the handlers would.
+
+    Returns the number of successes.
+    """
     completed, failed, now_ms = worker_pb2.Completed(token=leased.token), worker_pb2.Fail(), bench.now_ms
     for at in places:
         execution, payload = leased.executions[at], leased.payloads[at] if leased.payloads else b""
         if b"true" in payload and leased.attempts[at] == 1:
             failure = failed.failures.add(token=leased.token, execution_id=execution, error_class="ConnectionError")
-            failure.started_ms, failure.ended_ms, failure.error = now_ms, now_ms, f"no answer for {execution}"
+            failure.started_ms, failure.ended_ms, failure.error = now_ms, now_ms, f"no response for {execution}"
             continue
         completed.execution_ids.append(execution)
         completed.started_ms.append(now_ms - at % 3)
@@ -124,9 +130,11 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add_options(parser)
-    parser.add_argument("--lease-size", type=int, default=1_000, help="each lease is reported in two halves (1,000)")
-    parser.add_argument("--registries", type=Path, help="a directory that keeps the registered jobs for later runs")
-    parser.add_argument("--profile", action="store_true", help="print where the time goes")
+    parser.add_argument(
+        "--lease-size", type=int, default=1_000, help="executions per lease, reported in two halves (1,000)"
+    )
+    parser.add_argument("--registries", type=Path, help="directory that caches the filled stores for later runs")
+    parser.add_argument("--profile", action="store_true", help="print a cProfile report")
     arguments = parser.parse_args()
     for load in loads_of(arguments):
         with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as scratch:

@@ -1,1 +1,1 @@
-"""Parts that the benchmarks share: loads, workers, measurements and statistics."""
+"""Code that the benchmarks share: workloads, workers, measurements and statistics."""

@@ -1,4 +1,8 @@
-"""One run of the hot bucket: a cluster, its workers, the jobs, the drain, and what was seen of it."""
+"""Performs and measures one run of bench.hot_bucket, in which many uniform jobs are due in the same second.
+
+A run starts a cluster and workers, creates the jobs, and waits for the drain: the period from the due time until every
+job has completed. The options come from `hot_bucket.parse`.
+"""
 
 import argparse
 import atexit
@@ -30,16 +34,18 @@ from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
-# How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
+# Lower bounds for the rate of job creation. Without --lead-s, they determine how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
 SLOWEST_PLAIN_PER_S = 40_000
-# Jobs of a registry that are moved to their time, and that are copied to one node.
+# Lower bounds, in jobs per second, for changing due times in a preloaded store and for copying it to one node.
 SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25
+# Creation must finish this long before the due time, so that it does not affect the measurement.
 QUIET_BEFORE_DUE_S = 1.0
-# Executions read back one by one after the drain.
+# The number of executions that are read individually after the drain, as a spot check.
 READ_BACK = 200
-# Retries belong to the drain; the next tick of an hourly job does not.
+# Work that is due within this time of the due time is part of the drain. That includes retries, but not the next tick
+# of an hourly job.
 RETRIES_WITHIN_MS = 1_800_000
 
 DueTime = Callable[[argparse.Namespace], int]
@@ -48,14 +54,17 @@ Curve = Sequence[tuple[float, int]]
 
 @dataclass(frozen=True, slots=True)
 class Drain:
-    """What came out, and executions over seconds since the due time."""
+    """The result of one run.
+
+    `result` has the output fields, and each curve has points of (seconds since the due time, executions so far).
+    """
 
     result: dict[str, Any]
     curves: dict[str, Curve]
 
 
 def completed(status: cluster_pb2.GetStatusResponse) -> int:
-    """Executions that are over: fired, and neither ready nor leased."""
+    """Returns the number of executions that have fired and are neither ready nor leased."""
     waiting = sum(queue.ready for queue in status.queues) + sum(worker.leased for worker in status.workers)
     return status.executions - waiting
 
@@ -68,19 +77,19 @@ def is_finished(status: cluster_pb2.GetStatusResponse, jobs: int, due_ms: int) -
 
 
 def wait_finished(cluster: Cluster, jobs: int, due_ms: int, deadline_s: float) -> None:
-    """Waits until the cluster says that all is over. When exactly it was, the workers know better."""
+    """Waits until the cluster reports that all jobs have finished. The exact end time comes from the workers' logs."""
 
     def finished() -> bool:
-        # Any node: what it has applied, a quorum has on disk.
-        answers = [status for number in cluster.nodes if (status := cluster.status(number)) is not None]
-        newest = max(answers, key=lambda answer: answer.applied_index, default=None)
+        # Any node's status will do, because a node applies only entries that a quorum has on disk.
+        statuses = [status for number in cluster.nodes if (status := cluster.status(number)) is not None]
+        newest = max(statuses, key=lambda status: status.applied_index, default=None)
         return newest is not None and is_finished(newest, jobs, due_ms)
 
-    until(finished, "everything has run", deadline_s, every_s=SAMPLE_EVERY_S)
+    until(finished, "all jobs have run", deadline_s, every_s=SAMPLE_EVERY_S)
 
 
 def kill_leader_at(cluster: Cluster, jobs: int, share: float) -> dict[str, Any]:
-    """kill -9 of the leader once that share of the jobs is completed; restarts it at once."""
+    """Kills the leader once the fraction `share` of the jobs has completed, and restarts it after the election."""
 
     def far_enough() -> bool:
         status = cluster.status(leader)
@@ -97,7 +106,7 @@ def kill_leader_at(cluster: Cluster, jobs: int, share: float) -> dict[str, Any]:
 
 
 def read_back(cluster: Cluster, job_ids: Sequence[int]) -> int:
-    """Looks at some executions one by one; returns how many. Raises AssertionError for one that has not succeeded."""
+    """Asserts that the executions of a random sample of the jobs have succeeded. Returns the size of the sample."""
     chosen = random.sample(job_ids, min(READ_BACK, len(job_ids)))
     for job_id in chosen:
         (execution,) = cluster.api.executions(job_id)
@@ -110,12 +119,12 @@ def node_pids(cluster: Cluster) -> dict[str, int]:
 
 
 def due_time_ms(arguments: argparse.Namespace) -> int:
-    """A whole second, late enough for all that has to be done before."""
+    """Returns a due time on a whole second, far enough ahead to create all jobs first."""
     return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s(arguments))) * 1_000
 
 
 def lead_s(*runs: argparse.Namespace) -> int:
-    """The time that it takes at worst to give all these runs their jobs."""
+    """Returns an upper bound for the time that it takes to create the jobs of all these runs."""
     return math.ceil(4 + sum(map(_filling_s, runs)))
 
 
@@ -130,7 +139,7 @@ def _filling_s(arguments: argparse.Namespace) -> float:
 def built_registry(
     size: int, due: int, handler: str, level: int, data: Path | None, *, workflows: bool
 ) -> tuple[Path, list[int]]:
-    """The directory of a store that serves all runs of this process, and the ids of the jobs that are to run."""
+    """Builds a preloaded store, which all runs of this process reuse. Returns its directory and the due jobs' ids."""
     directory = Path(tempfile.mkdtemp(prefix="raftsched-registry-", dir=data))
     atexit.register(shutil.rmtree, directory)
     with closing(Registry(directory, level=level)) as registry:
@@ -141,7 +150,7 @@ def built_registry(
 
 
 def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_time: DueTime) -> tuple[list[int], int]:
-    """Gives every node the same registry. Returns the ids of the jobs that are due, and their time."""
+    """Copies a preloaded store to every node. Returns the ids of the due jobs, and their due time in ms."""
     handler = "wait" if arguments.async_handler_ms else arguments.handler
     level = levels.HIGHEST if arguments.python == sys.executable else levels.LEVEL_1
     directory, job_ids = built_registry(
@@ -169,7 +178,9 @@ def measure_drain(
     during_drain: Callable[[Cluster], AbstractContextManager[Any]] = nullcontext,
     due_time: DueTime = due_time_ms,
 ) -> Drain:
-    """`during_drain` is entered just before the due time and left when all is over."""
+    """Measures one run. The context manager `during_drain` is entered just before the due time, and exited when all
+    jobs have finished.
+    """
     cluster = Cluster(
         directory / "cluster",
         nodes=arguments.nodes,
@@ -195,8 +206,8 @@ def measure_drain(
             job_ids, create_s = create_jobs(cluster, arguments, due_ms)
         quiet_from_ms = due_ms - QUIET_BEFORE_DUE_S * 1_000
         if now_ms() > quiet_from_ms:
-            raise SystemExit(f"creating took {create_s:.1f} s, too long before the due time: give --lead-s")
-        until(lambda: now_ms() >= quiet_from_ms, "it is almost due", due_ms / 1_000 - time.time() + 10)
+            raise SystemExit(f"creating took {create_s:.1f} s, which is too close to the due time: raise --lead-s")
+        until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", due_ms / 1_000 - time.time() + 10)
         observers = stack.enter_context(observed(cluster, arguments.streams)) if arguments.streams else None
         before = take_snapshot(cluster)
 
@@ -230,7 +241,7 @@ def measure_drain(
 
 
 def summarize(arguments: argparse.Namespace, runs_directory: Path, due_ms: int) -> Drain:
-    """From what the workers wrote down."""
+    """Computes the rates, delays and curves of a run from the workers' logs."""
     executions, started_ms = start_columns(runs_directory)
     confirmed = [((at_ms - due_ms) / 1_000, count) for at_ms, count in read_confirmations(runs_directory)]
     ids, first_ms = first_starts(executions, started_ms)
@@ -256,7 +267,7 @@ def summarize(arguments: argparse.Namespace, runs_directory: Path, due_ms: int) 
 
 
 def costs(jobs: int, empty: Snapshot, before: Snapshot, after: Snapshot) -> dict[str, Any]:
-    """What the drain used, for one execution."""
+    """Returns the CPU and disk use per job, from snapshots taken before creation, before the drain and after it."""
     used = used_between(before, after)
     cpu = {name: round(reading.cpu_s / jobs * 1e6, 2) for name, reading in used.items()}
     written = {name: round(reading.written_bytes / jobs) for name, reading in used.items() if name.startswith("node-")}

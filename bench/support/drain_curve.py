@@ -1,4 +1,4 @@
-"""Draws what went on over time: how a hot bucket drained, what grew."""
+"""Plots time series, such as the progress of a throughput run or the growth of memory, as PNG files."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import matplotlib as mpl
 from matplotlib.figure import Figure
 
-# More points than pixels only make a large file.
+# Curves are downsampled to about this many points, which is more than the image has pixels across.
 MAX_POINTS = 2_000
 
 
@@ -18,7 +18,7 @@ def draw(
     x_label: str = "seconds after the due time",
     y_label: str = "executions",
 ) -> None:
-    """One PNG, a line for each curve; by default executions over seconds since the due time."""
+    """Writes a PNG with one line per curve. `x_label` and `y_label` are the labels of the x and y axes."""
     with mpl.rc_context({"font.size": 9}):
         figure = Figure(figsize=(7, 4), layout="constrained")
         axes = figure.subplots()

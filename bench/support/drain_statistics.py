@@ -1,5 +1,6 @@
-"""What a drain's starts and confirmations say: how late, in which order, how evenly. Works on whole columns, since
-there are millions of them.
+"""Computes statistics of a throughput run: percentiles, the order of starts and the evenness of the rate.
+
+The functions take NumPy arrays, because a run has millions of executions.
 """
 
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ PARTS = 10
 
 
 def first_starts(executions: Numbers, started_ms: Numbers) -> tuple[Numbers, Numbers]:
-    """Each execution once, with its first start, by id."""
+    """Returns the distinct execution ids in ascending order, and the time of each execution's first start."""
     order = np.lexsort((started_ms, executions))
     executions, started_ms = executions[order], started_ms[order]
     is_first = np.ones(len(executions), dtype=bool)
@@ -24,7 +25,7 @@ def first_starts(executions: Numbers, started_ms: Numbers) -> tuple[Numbers, Num
 
 
 def percentiles(values: Numbers) -> dict[str, float]:
-    """p50, p99 and the largest: values that occurred."""
+    """Returns the p50, p99 and maximum of the values, without interpolation."""
     if not len(values):
         return {"p50": float("nan"), "p99": float("nan"), "max": float("nan")}
     ordered = np.sort(values)
@@ -33,9 +34,12 @@ def percentiles(values: Numbers) -> dict[str, float]:
 
 
 def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
-    """How far from its place each execution started. Executions get their ids when they fire, oldest first, so the
-    one with the n-th id should be the n-th to start. `overtaken_by_ms` is by how much, at most, one started later than
-    a younger one."""
+    """Measures how far the order of starts differs from the order of firing.
+
+    Executions get ascending ids when they fire, so ideally they start in id order. `displacement` is the distance
+    between an execution's positions in the two orders. `overtaken_by_ms` is how long before an execution the first one
+    with a higher id started.
+    """
     if not len(executions):
         return {"displacement": percentiles(np.empty(0)), "of": 0, "overtaken_by_ms": percentiles(np.empty(0))}
     by_id = np.argsort(executions, kind="stable")
@@ -43,7 +47,7 @@ def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
     place = np.empty(len(started), dtype=np.int64)
     place[np.argsort(started, kind="stable")] = np.arange(len(started))
     displacement = np.abs(place - np.arange(len(started)))
-    # The earliest start among the younger ones.
+    # For each execution, the earliest start among itself and all executions with higher ids.
     earliest_after = np.minimum.accumulate(started[::-1])[::-1]
     return {
         "displacement": percentiles(displacement),
@@ -53,7 +57,10 @@ def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
 
 
 def flatness(curve: Sequence[tuple[float, int]], total: int) -> dict[str, Any]:
-    """Rates of the tenths of a drain, by (seconds since it began, how many until then), ascending."""
+    """Returns the rate of each tenth of the completions.
+
+    `curve` has ascending points of (seconds since the start, completions so far).
+    """
     if not curve or total < PARTS:
         return {"per_s_by_tenth": [], "slowest_to_median": None, "last_to_median": None}
     seconds = np.array([0.0, *(second for second, _ in curve)])
@@ -68,7 +75,3 @@ def flatness(curve: Sequence[tuple[float, int]], total: int) -> dict[str, Any]:
         "slowest_to_median": round(min(rates) / middle, 2),
         "last_to_median": round(rates[-1] / middle, 2),
     }
-
-
-def median_and_range(values: Sequence[float]) -> dict[str, float]:
-    return {"median": median(values), "min": min(values), "max": max(values)}

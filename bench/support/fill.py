@@ -1,6 +1,8 @@
-"""Fills a node's store with jobs without a cluster: the same CreateJobs commands, applied by the real state machine,
-at some hundred thousand jobs a second. A node that finds such a store and no log takes it for its state, as it does
-with a restored backup; so do the nodes of a new cluster that are all given the same.
+"""Preloads a store with jobs, without running a cluster.
+
+The real state machine applies ordinary CreateJobs commands, at a few hundred thousand jobs per second. A node that
+finds such a store and no Raft log adopts it as its state, as after a restore from a backup. A new cluster can start
+this way if all its nodes get the same store.
 """
 
 import os
@@ -30,20 +32,21 @@ from raftsched.v1 import job_pb2, workflow_pb2
 NODE = 1
 QUEUE = "default"
 BATCH = 10_000
-# As a node under load commits.
+# The number of jobs between commits, similar to a node under load.
 COMMIT_EVERY = 200_000
 
-# Jobs that are not due are due one after the other from then on, each up to so much later by chance: neighbours in the
-# due index were created at different times, and a commit still touches a bounded part of the index.
+# Each job that is not yet due is scheduled LATER_STEP_MS after the previous one, plus a random delay of up to
+# LATER_SPREAD_MS. So adjacent rows of the due index were created at different times, as in real use, but one commit
+# still touches only a bounded part of the index.
 LATER_STEP_MS = 20
 LATER_SPREAD_MS = 3_600_000
 
-# The nodes of a workflow, each with those it depends on.
+# The steps of the benchmark's workflow, each with the steps that it depends on.
 WORKFLOW = {"fetch": [], "resize": ["fetch"], "scan": ["fetch"], "publish": ["resize", "scan"], "notify": ["publish"]}
 
 
 def workflow_command(due_ms: int, now_ms: int) -> command_pb2.Command:
-    """Creates a new workflow each time that it is applied."""
+    """Returns a command that creates another copy of WORKFLOW each time that it is applied."""
     nodes = [
         workflow_pb2.WorkflowNode(name=name, job={"handler": "noop"}, depends_on=upstreams)
         for name, upstreams in WORKFLOW.items()
@@ -55,13 +58,19 @@ def workflow_command(due_ms: int, now_ms: int) -> command_pb2.Command:
 
 
 def profile(handler: str) -> bytes:
-    """What all jobs share, as the API makes it of a one-off that says nothing but its handler."""
+    """Returns the serialized profile (shared job settings) that the API builds for a one-off job with only
+    a handler.
+    """
     return profile_bytes(job_settings(job_pb2.Job(handler=handler), recurring=False))
 
 
 @dataclass(frozen=True, slots=True)
 class Due:
-    """`count` jobs that are due at one time: this share of some stretches of the registry, or 0: scattered over all."""
+    """A set of `count` jobs that are due at `due_ms`.
+
+    If `share` is 0, they are scattered over all added jobs. Otherwise they are clustered: they make up that fraction of
+    some batches, and the other batches have none.
+    """
 
     due_ms: int
     count: int
@@ -69,7 +78,10 @@ class Due:
 
 
 class Registry:
-    """One store that grows. `directory` becomes the store's directory: a node's data directory / "state"."""
+    """A store of registered jobs, filled through a state machine.
+
+    `directory` corresponds to a node's "state" directory.
+    """
 
     def __init__(self, directory: Path, *, seed: int = 1, level: int = levels.HIGHEST) -> None:
         self.directory = directory
@@ -77,12 +89,12 @@ class Registry:
         self.machine = Machine(Store(directory), node_id=NODE)
         self.now_ms = max(self.machine.now_ms, time.time_ns() // 1_000_000)
         self.jobs = self.machine.counters.jobs
-        # Before the first job, a level has nothing to migrate.
+        # Raise the level (feature version) before adding jobs, while there is nothing to migrate.
         for higher in range(self.machine.level + 1, level + 1):
             self.apply(command_pb2.Command(set_level={"level": higher, "release": levels.RELEASE_OF_LEVEL[higher]}))
 
     def apply(self, command: command_pb2.Command) -> Result:
-        """One entry with this command; returns its result."""
+        """Applies the command in a log entry of its own, and returns its result."""
         index = self.machine.applied_index + 1
         command.origin, command.request = NODE, index
         entry = command_pb2.Entry(now_ms=self.now_ms, commands=[command.SerializeToString()])
@@ -90,8 +102,10 @@ class Registry:
         return effects.results[0][1]
 
     def add(self, count: int, due: Sequence[Due] = (), *, later_ms: int, handler: str = "noop") -> list[int]:
-        """Adds jobs, some of them, picked at random, due as `due` says and the others from `later_ms` on; returns the
-        ids of those that are due, and commits."""
+        """Adds `count` jobs and commits. Returns the ids of the due jobs.
+
+        Randomly chosen jobs get the times in `due`. All others are due at or after `later_ms`.
+        """
         shared, due_ids, written = profile(handler), [], 0
         for size, due_here in _portions(count, due):
             create = command_pb2.CreateJobs(profiles=[shared])
@@ -114,7 +128,7 @@ class Registry:
         return due_ids
 
     def add_workflows(self, count: int, due_ms: int) -> list[int]:
-        """Adds workflows whose first nodes are due at one time; returns the ids of all nodes, and commits."""
+        """Adds workflows whose first steps are due at `due_ms`, and commits. Returns the job ids of all steps."""
         command, first = workflow_command(due_ms, self.now_ms), self.jobs + 1
         for _ in range(count):
             self.apply(command)
@@ -128,7 +142,10 @@ class Registry:
 
 
 def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]:
-    """(jobs, of each kind those that are due) of each batch; over the batches they are spread as evenly as can be."""
+    """Splits `count` jobs into batches.
+
+    Yields each batch's size and its number of jobs from each set in `due`, spread as evenly as possible.
+    """
     given, done = [0] * len(due), 0
     while done < count:
         size = min(BATCH, count - done)
@@ -137,7 +154,7 @@ def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]
         for number, one in enumerate(due):
             wanted = one.count * done // count - given[number]
             together = round(one.share * size)
-            # A batch has its share, or none.
+            # For a clustered set, a batch gets either its full fraction of due jobs or none.
             here = wanted if not together else together if wanted >= together or done == count else 0
             here = min(here, one.count - given[number])
             given[number] += here
@@ -146,7 +163,10 @@ def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]
 
 
 def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
-    """Gives a closed store's earliest jobs another time. It edits their rows: commands would take ten times as long."""
+    """Changes the due time of `job_ids`, which must be the earliest jobs of a closed store.
+
+    It edits the rows directly, because commands would take ten times as long.
+    """
     with closing(Store(directory)) as store:
         context = ApplyContext(store, NODE)
         context.now_ms = keys.MAX_MS - 1
@@ -164,16 +184,16 @@ def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
 
 
 def copy_store_to_nodes(store: Path, data_dirs: Mapping[int, Path]) -> None:
-    """Copies a closed store to nodes that have no data yet, by their numbers."""
+    """Copies a closed store into the empty data directories of nodes. `data_dirs` is keyed by node id."""
     for node, data_dir in data_dirs.items():
         (data_dir / "state").mkdir(parents=True)
         shutil.copyfile(store / "data.mdb", data_dir / "state" / "data.mdb")
-        # Otherwise the node's first commit would have to flush the whole copy.
+        # Flush now, or the node's first commit would have to flush the whole copy.
         with (data_dir / "state" / "data.mdb").open("rb") as copy:
             os.fsync(copy.fileno())
         write_identity(data_dir, node)
 
 
 def write_identity(data_dir: Path, node: int) -> None:
-    """Makes a directory with a state that node's: none starts on one that does not say whose it is."""
+    """Writes the identity file, without which a node refuses to start on an existing store."""
     identity.write(data_dir, Identity(DEFAULT_CLUSTER_ID, node))

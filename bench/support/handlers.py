@@ -1,4 +1,4 @@
-"""The worker of the benchmarks: handlers that note when they were called, and then do nothing or really wait."""
+"""The worker application of the benchmarks. Each handler records its start time, and does little or nothing else."""
 
 import asyncio
 import os
@@ -8,7 +8,7 @@ from raftsched.client import Context, Worker
 
 _WAIT_S = float(os.environ.get(WAIT_VARIABLE, "10")) / 1_000
 
-# The command line says which nodes.
+# This address is a placeholder. The worker's command line supplies the real nodes.
 app = Worker(["127.0.0.1:1"])
 record_confirmations(lambda: app.stats.confirmed)
 
@@ -25,7 +25,7 @@ app.handler("thread")(noop)
 def failing(context: Context, _payload: bytes) -> None:
     record_start(context.execution_id)
     if context.attempt == 1:
-        raise ConnectionError(f"the service did not answer for job {context.job_id}")
+        raise ConnectionError(f"the service did not respond for job {context.job_id}")
 
 
 @app.handler("dedup")
@@ -43,5 +43,5 @@ async def wait(context: Context, _payload: bytes) -> None:
 
 @app.handler("timed", inline=True)
 def timed(context: Context, _payload: bytes) -> None:
-    """Notes the time it was scheduled for, in milliseconds, in place of the execution."""
+    """Records the start under the scheduled time in ms, instead of the execution id. bench.steady uses this."""
     record_start(round(context.scheduled_for.timestamp() * 1_000))

@@ -1,7 +1,7 @@
-"""The jobs of the hot bucket: what they look like, and how millions of them are created through the API.
+"""Builds the jobs of bench.hot_bucket, and creates millions of them through the API.
 
-A few batches are made once and sent again and again, each time under a request id of its own: the measuring process
-shares the cores with the nodes, and its memory stays the same however many jobs there are.
+A few template batches are built once and sent repeatedly, each time with a new request id. This keeps the CPU and
+memory use of the measuring process low, which matters because it shares the cores with the nodes.
 """
 
 import argparse
@@ -18,13 +18,13 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
 
 BATCH = 5_000
-# A request must stay below the server's limit for one.
+# A request must stay below the server's size limit.
 BATCH_BYTES = 8 << 20
 QUEUED_BATCHES = 8
 
 
 def hot_job(arguments: argparse.Namespace, due_ms: int, number: int) -> job_pb2.Job:
-    """The job that is due at `due_ms`, once or every hour then."""
+    """Builds job number `number`, which is due at `due_ms`. With --recurring, it then recurs every hour."""
     job = job_pb2.Job(handler="wait" if arguments.async_handler_ms else arguments.handler)
     job.priority = number % arguments.priorities
     job.payload = random.randbytes(arguments.payload_bytes)
@@ -37,7 +37,7 @@ def hot_job(arguments: argparse.Namespace, due_ms: int, number: int) -> job_pb2.
         job.retry.max_attempts = 5
         job.run_timeout.FromSeconds(300)
     if arguments.handler == "failing":
-        # The usual backoff of a second would add idle time to the drain.
+        # The default backoff of one second would add idle time to the run.
         job.retry.initial_backoff.FromMilliseconds(100)
     if arguments.recurring:
         due = datetime.fromtimestamp(due_ms / 1_000, UTC)
@@ -48,7 +48,7 @@ def hot_job(arguments: argparse.Namespace, due_ms: int, number: int) -> job_pb2.
 
 
 def batches(arguments: argparse.Namespace, due_ms: int) -> list[job_pb2.BatchCreateJobsRequest]:
-    """To be sent in turn; together they hold every tenant once, or once more."""
+    """Returns the template batches, to be sent round-robin. Together they contain every tenant at least once."""
     size = max(1, min(BATCH, BATCH_BYTES // (arguments.payload_bytes + 100)))
     count = max(1, -(-arguments.tenants // size))
     return [
@@ -60,7 +60,7 @@ def batches(arguments: argparse.Namespace, due_ms: int) -> list[job_pb2.BatchCre
 
 
 def create_jobs(cluster: Cluster, arguments: argparse.Namespace, due_ms: int) -> tuple["array[int]", float]:
-    """All jobs, in batches over all nodes; returns their ids and the seconds it took."""
+    """Creates all jobs, in batches through all nodes. Returns their ids and the elapsed seconds."""
     templates = batches(arguments, due_ms)
 
     def create(number: int, size: int) -> list[int]:

@@ -1,7 +1,7 @@
-"""Fills a store with many daily jobs and their past executions.
+"""Fills a store with many daily jobs and their past executions, for bench.lists.
 
-Jobs, failures and running executions come from real commands. Successes are written as the state machine would leave
-them, a batch at a time, since firing and leasing 100 million would take half an hour.
+Jobs, failures and running executions are created by real commands. Successful executions are written directly, in the
+state machine's format, because firing and leasing 100 million of them would take half an hour.
 """
 
 from pathlib import Path
@@ -25,7 +25,7 @@ RUNNING = 50
 
 
 class History(Registry):
-    """A store at the highest level, with a worker."""
+    """A store at the highest level (feature version), with one open worker session."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -37,7 +37,11 @@ class History(Registry):
         self.context = self.machine._context
 
     def fill(self, jobs: int, days: int) -> None:
-        """The running executions are the oldest of all, and each day's failures lie behind its successes."""
+        """Adds `jobs` daily jobs, and `days` days of their executions.
+
+        The running executions get the lowest ids, and each day's failures get lower ids than its successes. A
+        newest-first search must therefore pass many successes to find them.
+        """
         self._add_daily(jobs, self.now_ms + (days + 1) * DAY_MS)
         self.add_due(RUNNING, "slow")
         self.lease(RUNNING)
@@ -81,14 +85,17 @@ class History(Registry):
         leased, command = self.lease(FAILURES_PER_DAY), Command()
         for execution in leased.executions:
             error_class = "TimeoutError" if execution % 10 else "KeyError"
-            error = f"{error_class}: order {execution} got no answer"
+            error = f"{error_class}: order {execution} got no response"
             command.fail.failures.add(
                 token=leased.token, execution=execution, error=error, error_classes=[error_class], permanent=True
             )
         self.apply(command)
 
     def _add_successes(self, jobs: int, first_before: int) -> int:
-        """Adds an execution for each job, and returns the id of the first."""
+        """Adds a successful execution for each job, and returns the first new id.
+
+        `first_before` is the previous day's first id, or 0.
+        """
         now_ms, first = self.now_ms, self.context.state.executions + 1
         head, lease = (0, 0, now_ms, 0, 1), (self.session, 1, now_ms)
         row = rows.EXECUTION.pack(*head, now_ms, 0, 0, 0, 1, *lease, ExecutionState.SUCCEEDED, now_ms, now_ms)

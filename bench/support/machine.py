@@ -1,4 +1,4 @@
-"""The head of every result: the command, the commit, the processor and the disk's flush."""
+"""Builds the header of every result file: the command, the commit, and a description of the machine."""
 
 import os
 import platform
@@ -18,7 +18,7 @@ FLUSHES = 50
 
 
 def flush_ms(directory: Path) -> dict[str, float]:
-    """How long the disk under this directory takes to make 4 KiB durable."""
+    """Measures how long the disk of `directory` takes to flush a write of 4 KiB."""
     durations = []
     with tempfile.TemporaryFile(dir=directory) as file:
         for _ in range(FLUSHES):
@@ -31,7 +31,7 @@ def flush_ms(directory: Path) -> dict[str, float]:
 
 
 def commit() -> str:
-    """The commit of the working tree, with "+" if it has changes. Empty outside of git."""
+    """Returns the commit of the working tree, with "+" if there are uncommitted changes. Empty outside of git."""
     git_command = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
     done = subprocess.run(git_command, cwd=ROOT, capture_output=True, text=True, check=False)
     return done.stdout.strip()
@@ -43,13 +43,13 @@ def processor() -> str:
 
 
 def command(module: str, arguments: list[str]) -> str:
-    """The command line of a benchmark. Paths belong to one machine, so each reads PATH."""
+    """Returns the benchmark's command line, with each machine-specific path replaced by "PATH"."""
     shown = [re.sub(r"^(--[\w-]+=)?.*/.*", r"\1PATH", argument) for argument in arguments]
     return " ".join(["python -m", module.removesuffix(".__main__"), *shown])
 
 
 def describe_run(directory: Path | None = None) -> dict[str, Any]:
-    """`directory` is on the disk that was used; the default is the temporary directory."""
+    """Returns the header. The flush time is measured in `directory`, by default the temporary directory."""
     return {
         "command": command(sys.modules["__main__"].__spec__.name, sys.argv[1:]),
         "commit": commit(),

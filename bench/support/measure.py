@@ -1,4 +1,4 @@
-"""What benchmarks read from the outside of running processes: CPU, disk, commits. The nodes know nothing of it."""
+"""Measures the CPU time, disk use and LMDB commits of running processes from outside, without their cooperation."""
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,7 +13,7 @@ from tests.cluster.harness import Cluster
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """One process at one moment: CPU seconds since its start, and bytes it sent towards the disk."""
+    """A process's counters: its CPU time, and the bytes that it has written to storage."""
 
     pid: int
     cpu_s: float
@@ -22,17 +22,17 @@ class Reading:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """All processes of a cluster, and what each node has on disk: bytes and commits of its log and of its store."""
+    """The counters of a cluster's processes by name, and the sizes of one node's Raft log and store."""
 
     processes: Mapping[str, Reading]
     log_bytes: int
     store_bytes: int
-    # Each commit of an LMDB environment is at least one flush of the disk; by node.
+    # The number of commits, by node and LMDB environment. Each commit flushes the disk at least once.
     commits: Mapping[str, int]
 
 
 def read_process(pid: int) -> Reading:
-    """Children included: a worker may have some. Raises psutil.NoSuchProcess."""
+    """Returns the counters of a process, including its child processes. Raises psutil.NoSuchProcess."""
     process = psutil.Process(pid)
     cpu_s, written = 0.0, 0
     for one in (process, *process.children(recursive=True)):
@@ -48,8 +48,8 @@ def environments(data_dir: Path) -> Iterable[Path]:
 
 
 def commits_of(environment: Path) -> int:
-    """Write transactions committed since the environment was made."""
-    # Only the meta page is read, so no lock is needed beside the process that owns it.
+    """Returns the number of write transactions that the LMDB environment has ever committed."""
+    # This reads only the meta page, so it needs no lock even while a node has the environment open.
     opened = lmdb.open(str(environment), readonly=True, lock=False, create=False, max_dbs=0, lib_version=0)
     try:
         return int(opened.info()["last_txnid"])
@@ -62,7 +62,7 @@ def bytes_on_disk(environment: Path) -> int:
 
 
 def take_snapshot(cluster: Cluster) -> Snapshot:
-    """Of all that lives; sizes are those of one node, the one with the lowest number."""
+    """Reads the counters of all live processes. The file sizes are those of the node with the lowest id."""
     alive = {process.name: process for process in cluster.processes if process.alive}
     commits = {}
     for number in cluster.nodes:
@@ -80,7 +80,7 @@ def take_snapshot(cluster: Cluster) -> Snapshot:
 
 
 def used_between(before: Snapshot, after: Snapshot) -> dict[str, Reading]:
-    """What the processes that lived from one moment to the other used; one that was restarted is not among them."""
+    """Returns what each process used between two snapshots. Omits processes that exited or restarted in between."""
     used = {}
     for name, first in before.processes.items():
         last = after.processes.get(name)
@@ -90,12 +90,15 @@ def used_between(before: Snapshot, after: Snapshot) -> dict[str, Reading]:
 
 
 def percentile(ordered: Sequence[float], share: float) -> float:
-    """The smallest value that at least `share` (0–1) of the ascending values do not pass. NaN when there is none."""
+    """Returns the nearest-rank percentile of ascending values, for a `share` from 0 to 1.
+
+    NaN if there are no values.
+    """
     return ordered[max(0, math.ceil(share * len(ordered)) - 1)] if ordered else math.nan
 
 
 def percentiles_ms(values_ms: Iterable[float]) -> dict[str, float]:
-    """p50, p99 and the largest of some durations, rounded to hundredths of a millisecond."""
+    """Returns the p50, p99 and maximum of the durations, rounded to 0.01 ms."""
     ordered = sorted(values_ms)
     return {
         "p50": round(percentile(ordered, 0.50), 2),

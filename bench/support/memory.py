@@ -1,7 +1,7 @@
-"""How much memory processes have of their own: what is left of their RSS without the pages of files.
+"""Measures the private memory of processes: their RSS without file-backed pages.
 
-A node maps its store and its log, so its RSS counts pages of the page cache that the system takes back when it needs
-them. What it has beyond them is anonymous: Python's objects, and LMDB's pages that are not committed yet.
+A node maps its store and its log, so its RSS includes page cache that the kernel can reclaim. The rest is anonymous
+memory: Python objects, and LMDB pages that are not committed yet. Result files call it "own" memory.
 """
 
 import threading
@@ -13,19 +13,24 @@ MIB = 1 << 20
 
 
 def parse_kb(text: str) -> dict[str, int]:
-    """Bytes by name, of the lines "Name:  123 kB" of a file in /proc."""
+    """Parses lines such as "Name:  123 kB" from a file in /proc. Returns the sizes in bytes, by name."""
     fields = (line.split() for line in text.splitlines())
     return {words[0].rstrip(":"): int(words[1]) * 1_024 for words in fields if len(words) == 3 and words[2] == "kB"}
 
 
 def private_bytes(pid: int) -> int:
-    """Cheap at any size: the kernel keeps these sums. Raises ProcessLookupError or FileNotFoundError."""
+    """Returns a process's private memory.
+
+    This is cheap, because the kernel maintains the totals. Raises ProcessLookupError or FileNotFoundError.
+    """
     sizes = parse_kb(Path(f"/proc/{pid}/status").read_text())
     return sizes.get("RssAnon", 0) + sizes.get("RssShmem", 0)
 
 
 def memory_of(pid: int) -> dict[str, float]:
-    """MiB in all, of files, and beyond them. Walks over every mapped page: milliseconds for each GiB."""
+    """Returns a process's total, file-backed and private memory in MiB. The kernel scans every mapped page for this,
+    which takes milliseconds per GiB.
+    """
     sizes = parse_kb(Path(f"/proc/{pid}/smaps_rollup").read_text())
     own = sizes["Anonymous"] + sizes.get("Pss_Shmem", 0)
     return {
@@ -36,7 +41,7 @@ def memory_of(pid: int) -> dict[str, float]:
 
 
 class PeakWatch:
-    """The most memory of their own that processes had, looked at again and again."""
+    """Samples the private memory of processes periodically, and keeps the peak of each."""
 
     def __init__(self, pids: Callable[[], Mapping[str, int]]) -> None:
         self._pids = pids
@@ -45,7 +50,7 @@ class PeakWatch:
 
     def sample(self) -> None:
         for name, pid in self._pids().items():
-            # It may have been killed a moment ago.
+            # The process may just have been killed.
             with suppress(ProcessLookupError, FileNotFoundError):
                 self.peak_bytes[name] = max(self.peak_bytes.get(name, 0), private_bytes(pid))
 

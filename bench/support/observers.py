@@ -1,4 +1,4 @@
-"""Observers beside a hot bucket: a scrape of every node each second, and event streams that read every event."""
+"""Adds monitoring load to a benchmark: a metrics scrape of every node each second, and open event streams."""
 
 import http.client
 import socket
@@ -13,7 +13,10 @@ from tests.cluster.harness import Cluster
 
 @contextmanager
 def observed(cluster: Cluster, streams: int) -> Iterator[dict[str, int]]:
-    """Yields counts of the observers' work, which are complete at the end."""
+    """Runs the scrapes and streams during the `with` block.
+
+    Yields a dict that gets their counts when the block ends.
+    """
     addresses = [cluster.http_url(number).removeprefix("http://") for number in cluster.nodes]
     connections = [http.client.HTTPConnection(address) for address in islice(cycle(addresses), streams)]
     counts: dict[str, int] = {}
@@ -41,7 +44,10 @@ def _get(connection: http.client.HTTPConnection, path: str) -> http.client.HTTPR
 
 
 def _read(response: http.client.HTTPResponse) -> int:
-    """Does not parse the events: real readers would not share the nodes' cores."""
+    """Reads an event stream to its end, and returns its size.
+
+    Parsing is skipped, because real readers would not use the nodes' cores.
+    """
     size = 0
     with suppress(http.client.IncompleteRead, ConnectionError):
         while piece := response.read1(1 << 20):

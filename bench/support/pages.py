@@ -1,4 +1,4 @@
-"""How many pages of an LMDB file are in use and how many wait to be used again, looked at beside its owner."""
+"""Counts the used and free pages of an LMDB environment while another process has it open."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -6,13 +6,13 @@ from pathlib import Path
 import lmdb
 
 _META_PAGES = 2
-# More named databases than any environment here has.
+# This exceeds the number of named databases in any of raftsched's environments.
 _MAX_DBS = 128
 
 
 @dataclass(frozen=True, slots=True)
 class Pages:
-    """`free` are pages that were used and are not; the file is never cut, so they are what it could do without."""
+    """Page counts of an LMDB file. `free` pages were used earlier and await reuse; LMDB never shrinks the file."""
 
     used: int
     free: int
@@ -20,7 +20,7 @@ class Pages:
 
 
 def pages_of(environment: Path) -> Pages:
-    """Of the newest commit. It takes a place in the table of readers, for a moment."""
+    """Returns the page counts as of the latest commit. It briefly occupies a slot in LMDB's reader table."""
     opened = lmdb.open(str(environment), readonly=True, create=False, max_dbs=_MAX_DBS, lib_version=0)
     try:
         last = int(opened.info()["last_pgno"])

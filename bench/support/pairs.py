@@ -1,4 +1,7 @@
-"""Two drains within seconds of each other. A shared machine changes its speed between runs that are a minute apart."""
+"""Measures two bench.hot_bucket runs within seconds of each other, so that their rates are comparable.
+
+The speed of a shared machine can change too much between runs that are a minute apart.
+"""
 
 import argparse
 import math
@@ -17,9 +20,11 @@ SLOWEST_PLAIN_DRAIN_PER_S = 50_000
 
 
 def measure_pair(plain: argparse.Namespace, other: argparse.Namespace, share: float = 1.0) -> list[dict[str, Any]]:
-    """Fills two clusters, and drains the plain one just before the other. Each is idle while the other drains.
+    """Creates the jobs of two clusters, and makes those of `plain` due just before those of `other`. Returns both
+    results.
 
-    `share` is the least rate of the first drain, as a share of the rate of plain jobs.
+    Each cluster is idle while the other runs its jobs. `share` is a lower bound for the rate of the first run, as a
+    fraction of the rate of plain jobs; it determines the gap between the two due times.
     """
     gap_s = math.ceil(plain.jobs / (SLOWEST_PLAIN_DRAIN_PER_S * share) + QUIET_BEFORE_DUE_S)
     began_s: list[int] = []

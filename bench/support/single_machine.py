@@ -1,4 +1,4 @@
-"""One machine that applies single commands, and what each of them took; without Raft or gRPC."""
+"""Applies commands to one state machine, without Raft or gRPC, and records the CPU time of each log entry."""
 
 import struct
 import time
@@ -18,18 +18,19 @@ DAY_MS = 24 * 3_600_000
 
 
 class Bench:
-    """One machine, and what its commands took."""
+    """A state machine with a manual clock (`now_ms`), and helpers that apply and time common commands."""
 
     def __init__(self, directory: Path) -> None:
         self.machine = open_machine(directory)
         self.now_ms = START_MS
         self._index = self.machine.applied_index
-        # (seconds, rows written) of each entry since the last `measured`.
+        # The CPU seconds and the number of rows written, for each entry since `start_measuring`.
         self._spent: list[tuple[float, int]] = []
-        # Of all of these.
+        # The total CPU time of those entries.
         self.total_s = 0.0
 
     def do(self, operation: Any) -> Result:
+        """Applies one operation, such as a `Fire` message, in a separate entry. Asserts that it is not rejected."""
         command = command_pb2.Command(origin=NODE, request=self._index + 1)
         field = next(
             field.name
@@ -42,15 +43,15 @@ class Bench:
         return result
 
     def repeat(self, command: command_pb2.Command, times: int) -> None:
-        """Applies one entry with so many copies of a command."""
+        """Applies one entry that contains `times` copies of the command."""
         self._apply([command.SerializeToString()] * times)
 
     def apply_empty_entry(self) -> None:
-        """An entry without commands: graphs go on."""
+        """Applies an entry without commands, which lets the state machine continue its queued dependency work."""
         self._apply([])
 
     def finish_dependency_work(self) -> None:
-        """Applies entries without commands until the graphs have no work left."""
+        """Applies empty entries until the dependency work queue is empty."""
         while self.machine.next_deadline_ms() == self.now_ms:
             self.apply_empty_entry()
 
@@ -65,17 +66,18 @@ class Bench:
         self._spent.append((took_s, self.machine.dirty_ops - rows))
         return list(effects.results)
 
-    def measure(self) -> None:
-        """What comes from here on counts."""
+    def start_measuring(self) -> None:
+        """Commits, and discards the timings so far, so that the setup is not measured."""
         self.machine.commit()
         self._spent.clear()
         self.total_s = 0.0
 
     def spent(self) -> dict[str, float]:
+        """Returns the CPU time and rows of the slowest measured entry, and the number of measured entries."""
         seconds, rows = max(self._spent)
         return {"ms": round(seconds * 1_000, 1), "rows": rows, "commands": len(self._spent)}
 
-    # --- shorthands ---
+    # Helpers for common commands.
 
     def create(
         self, count: int, due_ms: int = START_MS, every_ms: int = 0, payload: bytes = b"", **settings: Any
@@ -111,13 +113,14 @@ class Bench:
         return blocks
 
     def create_and_lease(self, count: int, ttl_ms: int = DAY_MS, **settings: Any) -> tuple[int, list[Leased]]:
-        """A session that holds so many executions."""
+        """Creates `count` jobs, and leases them all to a new session. Returns the session and the leases."""
         session = self.open_session(ttl_ms)
         self.create(count, self.now_ms, **settings)
         self.fire(count)
         return session, self.lease_all(session, count)
 
     def create_dead_letters(self, count: int, **settings: Any) -> list[int]:
+        """Creates `count` jobs and fails them permanently. Returns the ids of the dead letters."""
         _, blocks = self.create_and_lease(count, max_attempts=1, **settings)
         for block in blocks:
             self.do(fail(block))
@@ -139,6 +142,7 @@ class Bench:
 
 
 def profile(**settings: Any) -> bytes:
+    """Returns a serialized profile (shared job settings): the benchmark's defaults, overridden by `settings`."""
     values: dict[str, Any] = {
         "namespace": "default",
         "handler": "bench",

@@ -1,5 +1,7 @@
-"""Which stage of an execution's way a sampled stack belongs to, what kind of work it was at that moment, and what that
-makes in microseconds: a table of stages by kinds.
+"""Turns py-spy's stack samples into the tables of bench.profile.
+
+Each sample is classified by stage (the part of raftsched that was running, such as fire or lease) and by kind of work
+(Python, LMDB, protobuf and so on).
 """
 
 import re
@@ -7,24 +9,24 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-# From the innermost frame outwards, the first that is found here says the stage. Files that several stages share
-# (state/scheduler/ready.py, writer.py) are not listed: they count to whoever called them, and so does native code.
+# The innermost frame that matches one of these patterns determines the stage. Code that matches none, such as
+# store/writer.py and native code, counts towards the stage of its caller.
 _STAGES: Sequence[tuple[str, str]] = (
     (r"take_digest \(raftsched/store/writer\.py", "digest"),
-    (r"\(raftsched/state/\w+/(graph\w*|instances|spawn)\.py", "starting dependents"),
-    (r"\(raftsched/state/rules/upstreams\.py", "upstreams of a lease"),
+    (r"\(raftsched/state/rules/dependencies/upstreams\.py", "upstreams of a lease"),
+    (r"\(raftsched/state/(rules/dependencies/|memory/dependency_queue\.py)", "starting downstreams"),
     (r"\(raftsched/state/commands/dedup\.py", "dedup keys"),
-    (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped)\.py", "fire"),
-    (r"\(raftsched/state/\w+/(lease|lanes|lane_trees|turns|limits)\.py", "lease"),
-    (r"\(raftsched/state/\w+/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
-    (r"\(raftsched/state/(commands/create|rules/(job_checks|job_columns|new_jobs))\.py", "create"),
+    (r"\(raftsched/state/(commands/fire\.py|rules/(firing|occurrences)/)", "fire"),
+    (r"\(raftsched/state/commands/lease\.py", "lease"),
+    (r"\(raftsched/state/commands/(acknowledge|fail|retention)\.py", "ack"),
+    (r"\(raftsched/state/(commands/create\w*\.py|rules/creation/)", "create"),
     (r"commit \(raftsched/(state/machine|store/environment)\.py", "state commit"),
     (r"\(raftsched/state/", "apply, other"),
     (r"\(raftsched/raft/log", "log"),
     (r"\(raftsched/raft/(tcp_peers|peer_\w+)\.py", "peer connections"),
     (r"\(raftsched/raft/", "Raft"),
     (r"\(raftsched/dispatch/worker_\w+\.py", "worker streams"),
-    (r"\(raftsched/dispatch/", "pumps"),
+    (r"\(raftsched/dispatch/", "background loops"),
     (r"\(raftsched/(api|node)/", "core thread and API"),
     (r"\(raftsched/client/", "SDK"),
     (r"\(bench/", "handler"),
@@ -34,7 +36,7 @@ _STAGES: Sequence[tuple[str, str]] = (
 OTHER = "other"
 NATIVE_THREADS = "gRPC's own threads"
 
-# Of the native frames inside the innermost Python frame, the first that is found here says the kind.
+# The native frames below the innermost Python frame determine the kind. The innermost match wins.
 _KINDS: Sequence[tuple[str, str]] = (
     (r"^(fdatasync|fsync|msync) ", "flush"),
     (r"^pwrite\w* |mdb_page_flush|mdb_env_write_meta", "page writes"),
@@ -46,7 +48,7 @@ _KINDS: Sequence[tuple[str, str]] = (
 PYTHON = "Python"
 KINDS = (PYTHON, "LMDB", "page writes", "flush", "protobuf", "gRPC", "hashing")
 
-# Frames of a thread that waits: for the network, for other threads, or for Python's lock.
+# Frames of a thread that is waiting for the network, another thread or the GIL.
 _WAITING = re.compile(
     r"^(epoll_wait|poll|select|pthread_cond_\w*wait|sem_\w*wait|PyThread_acquire_lock\w*|\w*nanosleep) "
 )
@@ -58,7 +60,7 @@ _THREAD = re.compile(r"^thread \((\d+)\)")
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One stack, outermost frame first, and how often it was met."""
+    """A stack, outermost frame first, and the number of times that it was sampled."""
 
     thread: int
     frames: tuple[str, ...]
@@ -66,7 +68,7 @@ class Sample:
 
 
 def parse_samples(text: str) -> Iterator[Sample]:
-    """The lines "thread (ID): name;frame;frame… COUNT" of py-spy's raw format with threads."""
+    """Parses py-spy's raw format, whose lines read "thread (ID): name;frame;frame… COUNT"."""
     for line in text.splitlines():
         stack, _, count = line.rpartition(" ")
         thread, *frames = stack.split(";")
@@ -76,7 +78,7 @@ def parse_samples(text: str) -> Iterator[Sample]:
 
 
 def native_frames(frames: Sequence[str]) -> list[str]:
-    """Those called by the innermost Python frame, innermost first."""
+    """Returns the native frames below the innermost Python frame, innermost first."""
     native = []
     for frame in reversed(frames):
         if _PYTHON_FRAME.search(frame):
@@ -86,7 +88,7 @@ def native_frames(frames: Sequence[str]) -> list[str]:
 
 
 def is_waiting(frames: Sequence[str]) -> bool:
-    """Whether the thread waited then for something else than the disk, which is a kind of its own."""
+    """Whether the thread was blocked on anything but the disk. Disk waits count as the kind "flush" instead."""
     return any(_WAITING.match(frame) for frame in native_frames(frames)[:6])
 
 
@@ -108,18 +110,18 @@ def kind_of(frames: Sequence[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Cpu:
-    """Seconds of processor time of a thread, outside of the kernel and in it."""
+    """A thread's user and system CPU time."""
 
     user_s: float
     system_s: float
 
 
 def cost_us(samples: Sequence[Sample], threads: Mapping[int, Cpu], executions: int) -> dict[str, dict[str, float]]:
-    """Microseconds for one execution, by stage and kind.
+    """Returns the microseconds per execution, by stage and kind.
 
-    The processor time of each thread is exact, and divided among its samples: the kernel's part among those in a
-    system call, so that a thread that waits for a disk costs what it used, not how long it waited. Threads that never
-    ran Python are gRPC's.
+    Each thread's exact CPU time is divided among its samples. System time goes to the samples in system calls, so a
+    thread that waits for the disk is charged the CPU time that it used, and not the time that it waited. Threads
+    without samples are attributed to gRPC, since its threads run no Python.
     """
     by_thread: dict[int, list[Counter[tuple[str, str]]]] = {}
     for sample in samples:
@@ -138,13 +140,13 @@ def cost_us(samples: Sequence[Sample], threads: Mapping[int, Cpu], executions: i
 
 
 def flush_wait_us(samples: Sequence[Sample], samples_per_s: float, executions: int) -> float:
-    """How long threads waited for the disk to flush, for one execution. No processor time, but time that passes."""
+    """Returns the wall-clock time per execution that threads spent waiting for disk flushes."""
     count = sum(sample.count for sample in samples if kind_of(sample.frames) == "flush")
     return count / samples_per_s * 1e6 / executions
 
 
 def table(costs: Mapping[str, Mapping[str, float]]) -> str:
-    """Markdown: stages by cost, kinds as columns, the sum below."""
+    """Returns a Markdown table with a row per stage, most expensive first, a column per kind, and a row of totals."""
     columns = [kind for kind in KINDS if any(kind in kinds for kinds in costs.values())]
     lines = [_row(["stage", "µs an execution", *columns]), _row(["---"] * (len(columns) + 2))]
     stages = sorted(costs, key=lambda stage: -sum(costs[stage].values()))

@@ -1,6 +1,7 @@
 """The cases of bench.ten_times that need a real node. Each yields the name of a stage when that stage ends.
 
-The workers speak the bare protocol, each over a connection of its own, so one process can play thousands of them.
+The workers use the gRPC protocol directly instead of the SDK, each on a separate connection, so that one process can
+simulate thousands of them.
 """
 
 import asyncio
@@ -18,18 +19,18 @@ HANDLER = "bench"
 QUEUES_PER_WORKER = 50
 CALLS_AT_ONCE = 200
 JOBS_PER_BATCH = 1_000
-# This stage runs the same number of jobs at every size, one after the other, while all else is idle.
+# This stage runs LONE_JOBS jobs one at a time at every size, while all other workers are idle.
 LONE_STAGE = "lone job"
 LONE_JOBS = 100
 
 
 def workers(address: str, size: int) -> Iterator[str]:
-    """Workers of one queue, with a job for each."""
+    """Connects `size` workers to one queue, and runs one job per worker."""
     return _stages(address, [["default"]] * size)
 
 
 def queues(address: str, size: int) -> Iterator[str]:
-    """Queues that each have a worker and a job."""
+    """Runs one job in each of `size` queues. Each worker serves QUEUES_PER_WORKER of the queues."""
     names = [f"queue-{number}" for number in range(size)]
     return _stages(address, [names[first : first + QUEUES_PER_WORKER] for first in range(0, size, QUEUES_PER_WORKER)])
 

@@ -21,13 +21,13 @@ TRIGGERS_PER_ENTRY = 100
 
 
 def due_jobs(directory: Path, size: int) -> Iterator[str]:
-    """One-offs that are due in the same millisecond."""
+    """Creates and runs `size` one-off jobs that are due in the same millisecond."""
     with _opened(directory) as bench:
         yield from _create_and_drain(bench, size, limits.BATCH_MAX_JOBS, b"")
 
 
 def payloads(directory: Path, size: int) -> Iterator[str]:
-    """One-offs with payloads of the largest size."""
+    """Creates and runs `size` one-off jobs with payloads of the maximum size."""
     needed_bytes = 1.25 * size * limits.PAYLOAD_MAX_BYTES
     if shutil.disk_usage(directory).free < needed_bytes:
         raise SystemExit(
@@ -38,7 +38,7 @@ def payloads(directory: Path, size: int) -> Iterator[str]:
 
 
 def history(directory: Path, size: int) -> Iterator[str]:
-    """One job that is triggered again and again, and is then deleted with its executions."""
+    """Triggers and runs one job `size` times, and then deletes it with all its executions."""
     with _opened(directory) as bench:
         (job,) = bench.create(1, bench.now_ms + DAY_MS, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
         for done in range(0, size, TRIGGERS_PER_ENTRY):
@@ -76,7 +76,7 @@ def _create_and_drain(bench: Bench, size: int, batch: int, payload: bytes) -> It
 
 
 def _drain(bench: Bench, count: int) -> None:
-    """Fires, leases and acknowledges as the pumps do."""
+    """Fires, leases and acknowledges `count` executions, in the pattern of a node's background loops."""
     session = bench.open_session()
     lease = command_pb2.Lease(
         session=session, queues=[QUEUE], limit=LEASE_LIMIT, payload_bytes_limit=PAYLOAD_BYTES_LIMIT

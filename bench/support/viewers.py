@@ -1,4 +1,4 @@
-"""Keeps pages of the dashboard open beside a benchmark, or repeats their requests without a browser."""
+"""Keeps dashboard pages open in Chromium during a benchmark, or replays their requests without a browser."""
 
 import http.client
 import itertools
@@ -15,13 +15,16 @@ VIEWS = ("", "jobs", "", "failures", "", "queues", "", "runs")
 SCREEN = {"width": 1440, "height": 900}
 REQUESTS = "performance.getEntriesByType('resource').map((one) => [performance.timeOrigin + one.startTime, one.name])"
 
-# The requests of the pages that were last open: seconds since all were open, node, and path.
+# The requests that the last `open_pages` recorded, as (seconds since all pages were open, node id, path).
 _recorded: list[tuple[float, int, str]] = []
 
 
 @contextmanager
 def open_pages(cluster: Cluster, count: int) -> Iterator[None]:
-    """Spreads the pages over the nodes. Every second page shows the overview, and all are visible."""
+    """Opens `count` visible dashboard pages, spread over the nodes, and records their requests.
+
+    Half of the pages show the overview.
+    """
     with chromium() as browser:
         for _, node, view in zip(range(count), itertools.cycle(cluster.nodes), itertools.cycle(VIEWS)):
             page = browser.new_page(viewport=SCREEN)
@@ -34,14 +37,14 @@ def open_pages(cluster: Cluster, count: int) -> Iterator[None]:
             for context in browser.contexts
             for at_ms, address in context.pages[0].evaluate(REQUESTS)
             for node, url in urls.items()
-            # A page listens for events only while the cluster is quiet.
+            # Event streams are not replayed, because a page opens one only while the cluster is quiet.
             if address.startswith(f"{url}/api/") and "/api/events" not in address and at_ms / 1000 > began_s
         )
 
 
 @contextmanager
 def repeated_requests(cluster: Cluster) -> Iterator[None]:
-    """Sends the requests of the last `open_pages` at the same times, as browsers on other machines would."""
+    """Replays the requests of the last `open_pages` with their original timing, like browsers on other machines."""
     assert _recorded, "a run with --pages must come first"
     hosts = {node: cluster.http_url(node).removeprefix("http://") for node in cluster.nodes}
     began_s, stop = time.time(), threading.Event()

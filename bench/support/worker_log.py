@@ -1,5 +1,7 @@
-"""What a worker of the benchmarks remembers and writes to files when it ends: when executions started, at the price of
-two appends each, and how many completions the quorum had confirmed, looked at every 10 ms.
+"""Records a benchmark worker's handler starts and confirmed completions, and reads those records afterwards.
+
+The worker keeps the records in memory, and writes them to files when it exits. A start costs two array appends. The
+number of completions that the cluster has confirmed is sampled every 10 ms.
 """
 
 import atexit
@@ -18,7 +20,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 POLL_INTERVAL_S = 0.01
-# How long the waiting handler waits.
+# The environment variable that sets the sleep time of the "wait" handler.
 WAIT_VARIABLE = "RAFTSCHED_BENCH_WAIT_MS"
 
 _executions = array("Q")
@@ -28,13 +30,13 @@ _confirmed = array("q")
 
 
 def record_start(execution: int) -> None:
-    """To be called by a handler, first thing."""
+    """Records the start of an execution. A handler calls this first."""
     _executions.append(execution)
     _started_us.append(time.time_ns() // 1_000)
 
 
 def record_confirmations(confirmed: Callable[[], int]) -> None:
-    """Asks for the number of confirmed completions from now on, in a thread, and notes whenever it has grown."""
+    """Starts a thread that polls `confirmed`, the number of confirmed completions, and records each change."""
 
     def sample() -> None:
         last = 0
@@ -64,14 +66,14 @@ def _write_columns(path: Path, values: "array[int]", times_us: "array[int]") -> 
 
 
 def read_starts(directory: Path) -> Iterator[tuple[int, float]]:
-    """(execution, start in milliseconds since the epoch) of every handler call of the workers that have ended."""
+    """Yields (execution id, start in ms since the epoch) for every handler call of the workers that have exited."""
     for path in sorted(directory.glob("*.starts")):
         yield from _read_columns(path)
 
 
 def start_columns(directory: Path) -> "tuple[NDArray[np.uint64], NDArray[np.float64]]":
-    """The same as two columns, for millions of them."""
-    # Workers, which only write, need not load it.
+    """Returns the data of `read_starts` as two NumPy arrays, which is faster for millions of starts."""
+    # Import NumPy here, so that workers, which only write, do not load it.
     import numpy as np
 
     values, times_us = [np.empty(0, np.uint64)], [np.empty(0, np.int64)]
@@ -84,7 +86,7 @@ def start_columns(directory: Path) -> "tuple[NDArray[np.uint64], NDArray[np.floa
 
 
 def read_confirmations(directory: Path) -> list[tuple[float, int]]:
-    """(milliseconds since the epoch, completions confirmed until then by all workers), in order of time."""
+    """Returns ascending points of (ms since the epoch, completions confirmed so far), summed over all workers."""
     steps = []
     for path in sorted(directory.glob("*.confirmed")):
         before = 0

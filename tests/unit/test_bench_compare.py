@@ -54,9 +54,9 @@ def test_ratios_are_omitted_without_a_run_of_raftsched() -> None:
 def test_a_missing_installer_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(packages.CACHE_VARIABLE, str(tmp_path / "cache"))
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(CannotInstall, match=r"node is not there"):
+    with pytest.raises(CannotInstall, match=r"node is missing"):
         npm_packages("peer", ["package@1.0.0"])
-    with pytest.raises(CannotInstall, match=r"apt-get is not there|this is no Debian"):
+    with pytest.raises(CannotInstall, match=r"apt-get is not available"):
         packages.unpacked("server", ["server-1"], "usr/bin")
 
 

@@ -1,4 +1,4 @@
-"""The benchmarks make the jobs that their options name, and fill stores as a cluster would."""
+"""The benchmarks create the jobs that their options describe, and preload stores that behave like real ones."""
 
 import os
 from pathlib import Path

@@ -4,8 +4,8 @@ import math
 
 import numpy as np
 import pytest
-from bench.support.trend import growth_per_minute
 
+from bench.steady import growth_per_minute
 from bench.support.drain_statistics import first_starts, flatness, percentiles, start_order
 from bench.support.memory import parse_kb
 from bench.support.stages import (

@@ -1,4 +1,4 @@
-// node bullmq_create.cjs JOBS DUE_MS: jobs that are due at one instant, in batches.
+// node bullmq_create.cjs JOBS DUE_MS creates BullMQ jobs that are due at one instant, in batches.
 const { Queue } = require("bullmq");
 
 const BATCH = 5000;

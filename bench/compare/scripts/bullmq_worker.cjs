@@ -1,8 +1,8 @@
-// One worker process. Finished jobs are removed, as the manual advises ("Auto-removal of jobs").
+// A BullMQ worker process. It removes finished jobs, as the BullMQ manual advises ("Auto-removal of jobs").
 const { Worker } = require("bullmq");
-const { noteStart } = require("./start_log.cjs");
+const { recordStart } = require("./start_log.cjs");
 
-const worker = new Worker("hot", async () => noteStart(), {
+const worker = new Worker("hot", async () => recordStart(), {
   connection: { url: process.env.BENCH_URL, maxRetriesPerRequest: null },
   concurrency: 100,
   removeOnComplete: { count: 0 },

@@ -9,9 +9,9 @@ from start_log import record_start
 
 app = Celery("hot", broker=os.environ["BENCH_URL"])
 app.conf.update(
-    # Without it a task is lost with its worker.
+    # Without late acknowledgement, a task is lost if its worker dies.
     task_acks_late=True,
-    # The manual's "Optimizing" on many short tasks: results off when unused, and fetch far more than one at a time.
+    # For many short tasks, Celery's "Optimizing" guide advises disabling unused results and prefetching heavily.
     task_ignore_result=True,
     worker_prefetch_multiplier=128,
     broker_connection_retry_on_startup=True,

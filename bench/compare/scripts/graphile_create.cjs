@@ -1,4 +1,4 @@
-// node graphile_create.cjs JOBS DUE_MS: jobs that are due at one instant, in batches.
+// node graphile_create.cjs JOBS DUE_MS creates graphile-worker jobs that are due at one instant, in batches.
 const fs = require("fs");
 const { makeWorkerUtils, Logger } = require("graphile-worker");
 
@@ -9,7 +9,7 @@ function plainJobs(count, dueMs) {
   return Array(count).fill({ identifier: "noop", payload: {}, runAt: new Date(dueMs) });
 }
 
-// The nearest that graphile-worker has to a mixed midnight. A lower number is a higher priority there.
+// Approximates the mixed workload. Priorities are negated, because graphile-worker runs lower numbers first.
 function mixedJobs(file, dueMs) {
   return fs.readFileSync(file, "utf8").trimEnd().split("\n").map((line) => {
     const [identifier, jobKey, priority, payload, isDue] = JSON.parse(line);

@@ -1,11 +1,11 @@
-// One worker process, with the settings that the manual's page on performance measures with.
+// A graphile-worker process, with the settings from the "Performance" page of its manual.
 const { run, Logger } = require("graphile-worker");
-const { noteStart } = require("./start_log.cjs");
+const { recordStart } = require("./start_log.cjs");
 
 function send(order, { job }) {
   if (job.attempts > 1) return;
-  noteStart();
-  if (order.fails) throw new Error(`no answer for customer ${order.customer}`);
+  recordStart();
+  if (order.fails) throw new Error(`no response for customer ${order.customer}`);
 }
 
 const MIXED_TASKS = Object.fromEntries(Array.from({ length: 20 }, (_, number) => [`h${number}`, send]));
@@ -20,15 +20,15 @@ async function main() {
         localQueue: { size: 500 },
         completeJobBatchDelay: 0,
         failJobBatchDelay: 0,
-        // The default of 2 s would be added to the drain.
+        // The default interval would add up to 2 s to the measured time.
         pollInterval: 100,
-        // A line for each job would be most of the work.
+        // Log only problems, because a log line per job would dominate the cost.
         logger: new Logger(() => (level, message) => {
           if (level === "error" || level === "warning") console.error(message);
         }),
       },
     },
-    taskList: process.env.BENCH_MIXED ? MIXED_TASKS : { noop: () => noteStart() },
+    taskList: process.env.BENCH_MIXED ? MIXED_TASKS : { noop: () => recordStart() },
   });
   await runner.promise;
 }

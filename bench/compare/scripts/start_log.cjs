@@ -1,4 +1,4 @@
-// Notes when handlers are called: milliseconds since the epoch as doubles, appended to a file of this process.
+// Records the time of each handler call in a per-process file, as a double of milliseconds since the epoch.
 const fs = require("fs");
 const path = require("path");
 
@@ -13,7 +13,7 @@ function flush() {
   }
 }
 
-exports.noteStart = () => {
+exports.recordStart = () => {
   starts.push(performance.timeOrigin + performance.now());
 };
 setInterval(flush, 50).unref();

@@ -1,4 +1,4 @@
-"""Notes when handlers are called: milliseconds since the epoch as doubles, appended to a file of this process."""
+"""Records the time of each handler call in a per-process file, as a double of milliseconds since the epoch."""
 
 import os
 import threading
@@ -10,10 +10,10 @@ _flusher: threading.Thread | None = None
 
 
 def record_start() -> None:
-    """To be called by a handler, first thing. A process that was forked begins a file of its own."""
+    """Records the current time. A handler calls this first."""
     global _flusher
     _starts.append(time.time_ns() / 1e6)
-    # A thread does not survive a fork; the workers of Celery begin here, each in its own process.
+    # The thread starts on first use because Celery forks its workers, and threads do not survive a fork.
     if _flusher is None:
         _flusher = threading.Thread(target=_flush, daemon=True)
         _flusher.start()
