@@ -4,8 +4,8 @@ from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.audit import Caller, caller_value
-from raftsched.client.messages.fields import enum_value, optional_time, time_value
+from raftsched.client.audit import Caller
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import access_pb2
 
@@ -92,36 +92,12 @@ class Refusal:
 
 
 def grant_value(grant: access_pb2.Grant) -> Grant:
-    return Grant(
-        name=grant.name,
-        kind=enum_value(GrantKind, access_pb2.GrantKind.Name, grant.kind, "GRANT_KIND_"),
-        role=enum_value(Role, access_pb2.Role.Name, grant.role, "ROLE_"),
-        namespace=grant.namespace,
-        queues=tuple(grant.queues),
-        expire_time=optional_time(grant, "expire_time"),
-        note=grant.note,
-        calls_per_s=grant.calls_per_s,
-        streams=grant.streams,
-        create_time=optional_time(grant, "create_time"),
-    )
+    return from_message(Grant, grant)
 
 
 def identity_value(answer: access_pb2.WhoAmIResponse) -> Identity:  # released name
-    response = answer  # released name
-    return Identity(
-        caller=caller_value(response.caller),
-        grant=grant_value(response.grant) if response.HasField("grant") else None,
-        mode=enum_value(AccessMode, access_pb2.AccessMode.Name, response.mode, "ACCESS_MODE_"),
-        calls=tuple(response.calls),
-    )
+    return from_message(Identity, answer)  # released name
 
 
 def refusal_value(node: int, refusal: access_pb2.Refusal) -> Refusal:
-    return Refusal(
-        node=node,
-        caller=caller_value(refusal.caller),
-        call=refusal.call,
-        message=refusal.message,
-        count=refusal.count,
-        last_time=time_value(refusal.last_time),
-    )
+    return from_message(Refusal, refusal, node=node)

@@ -7,7 +7,8 @@ from dataclasses import field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.fields import enum_value, span_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2, execution_pb2
@@ -195,79 +196,23 @@ def skip_reason_value(number: int) -> SkipReason:
     return enum_value(SkipReason, execution_pb2.SkipReason.Name, number, "SKIP_REASON_")
 
 
-def _kind_value(number: int) -> AlertKind:
-    return enum_value(AlertKind, alert_pb2.AlertKind.Name, number, "ALERT_KIND_")
-
-
 def alert_value(message: alert_pb2.Alert) -> Alert:
-    return Alert(
-        id=message.id,
-        kind=_kind_value(message.kind),
-        message=message.message,
-        next_step=message.next_step,
-        raise_time=time_value(message.raise_time),
-        resolve_time=optional_time(message, "resolve_time"),
-        namespace=message.namespace,
-        rule=message.rule,
-        job_id=message.job_id or None,
-        job_name=message.job_name,
-        execution_id=message.execution_id or None,
-        queue=message.queue,
-        handler=message.handler,
-        node=message.node or None,
-        since_time=optional_time(message, "since_time"),
-        skip_reason=skip_reason_value(message.skip_reason) if message.skip_reason else None,
-        failures=message.failures,
-        error=message.error,
-        workflow_id=message.workflow_id or None,
-        workflow_name=message.workflow_name,
-        step_name=message.step_name,
-        end=enum_value(AlertEnd, alert_pb2.AlertEnd.Name, message.end, "ALERT_END_") if message.end else None,
-    )
+    return from_message(Alert, message)
 
 
 def rule_value(message: alert_pb2.AlertRule) -> AlertRule:
-    return AlertRule(
-        namespace=message.namespace,
-        name=message.name,
-        kind=_kind_value(message.kind),
+    return from_message(
+        AlertRule,
+        message,
         job=message.job_id or message.job_name or None,
         labels=dict(sorted(message.labels.items())),
-        queue=message.queue,
-        handler=message.handler,
         threshold=span_value(message.threshold) or None,
-        failures=message.failures,
-        skip_reasons=tuple(map(skip_reason_value, message.skip_reasons)),
-        channels=tuple(message.channels),
     )
 
 
 def channel_value(message: alert_pb2.AlertChannel) -> AlertChannel:
-    health = _health_value(message.health) if message.HasField("health") else None
-    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms, health, message.secret_file)
-
-
-def _health_value(message: alert_pb2.ChannelHealth) -> ChannelHealth:
-    return ChannelHealth(
-        state=enum_value(ChannelState, alert_pb2.ChannelState.Name, message.state, "CHANNEL_STATE_"),
-        attempt_time=optional_time(message, "attempt_time"),
-        error=message.error,
-        failures=message.failures,
-        since_time=optional_time(message, "since_time"),
-        retry_time=optional_time(message, "retry_time"),
-    )
+    return from_message(AlertChannel, message)
 
 
 def delivery_value(message: alert_pb2.AlertDelivery) -> AlertDelivery:
-    return AlertDelivery(
-        channel=message.channel,
-        number=message.number,
-        message_id=message.message_id,
-        type=message.type,
-        alert=alert_value(message.alert) if message.HasField("alert") else None,
-        state=enum_value(DeliveryState, alert_pb2.DeliveryState.Name, message.state, "DELIVERY_STATE_"),
-        create_time=time_value(message.create_time),
-        attempt_count=message.attempt_count,
-        attempts=tuple(DeliveryAttempt(time_value(one.time), one.node, one.error) for one in message.attempts),
-        retry_time=optional_time(message, "retry_time"),
-    )
+    return from_message(AlertDelivery, message)

@@ -3,7 +3,7 @@
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.messages.fields import enum_value, time_value
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import audit_pb2
 
@@ -65,26 +65,8 @@ class AuditRecord:
 
 
 def caller_value(caller: audit_pb2.Caller) -> Caller:
-    return Caller(
-        name=caller.name,
-        proof=enum_value(CallerProof, audit_pb2.CallerProof.Name, caller.proof, "CALLER_PROOF_"),  # released name
-        stated_name=caller.stated_name,
-        address=caller.address,
-    )
+    return from_message(Caller, caller)
 
 
 def record_value(record: audit_pb2.AuditRecord) -> AuditRecord:
-    return AuditRecord(
-        id=record.id,
-        time=time_value(record.time),
-        caller=caller_value(record.caller),
-        action=record.action,
-        namespace=record.namespace,
-        name=record.name,
-        job_id=record.job_id or None,
-        job_count=record.job_count,
-        changes=tuple(
-            AuditChange(field=one.field, before=one.before if one.HasField("before") else None, after=one.after)
-            for one in record.changes
-        ),
-    )
+    return from_message(AuditRecord, record)

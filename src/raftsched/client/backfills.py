@@ -3,7 +3,7 @@
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import backfill_pb2
 
@@ -47,16 +47,4 @@ class BackfillPreview:
 
 
 def backfill_value(backfill: backfill_pb2.Backfill) -> Backfill:
-    return Backfill(
-        id=backfill.id,
-        job_id=backfill.job_id,
-        start=time_value(backfill.start),
-        end=time_value(backfill.end),
-        interval=span_value(backfill.interval),
-        priority=backfill.priority,
-        state=enum_value(BackfillState, backfill_pb2.BackfillState.Name, backfill.state, "BACKFILL_STATE_"),
-        total=backfill.total,
-        fired=backfill.fired,
-        passed_over=backfill.passed_over,
-        create_time=optional_time(backfill, "create_time"),
-    )
+    return from_message(Backfill, backfill)

@@ -7,8 +7,8 @@ from typing import Any
 
 from google.protobuf.json_format import MessageToDict
 
-from raftsched.client.audit import Caller, caller_value
-from raftsched.client.messages.fields import enum_value, optional_time, time_value
+from raftsched.client.audit import Caller
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import bulk_pb2
 
@@ -84,18 +84,4 @@ class BulkAction:
 
 def bulk_action_value(action: bulk_pb2.BulkAction) -> BulkAction:
     wanted = action.jobs if action.HasField("jobs") else action.executions
-    return BulkAction(
-        id=action.id,
-        kind=enum_value(BulkKind, bulk_pb2.BulkKind.Name, action.kind, "BULK_KIND_"),
-        filter=MessageToDict(wanted, preserving_proto_field_name=True),
-        note=action.note,
-        state=enum_value(BulkState, bulk_pb2.BulkState.Name, action.state, "BULK_STATE_"),
-        expected=action.expected or None,
-        changed=action.changed,
-        refused=action.refused,
-        refusals=tuple(BulkRefusal(id=one.id, reason=one.reason, message=one.message) for one in action.refusals),
-        progress=action.progress,
-        caller=caller_value(action.caller),
-        create_time=time_value(action.create_time),
-        end_time=optional_time(action, "end_time"),
-    )
+    return from_message(BulkAction, action, filter=MessageToDict(wanted, preserving_proto_field_name=True))

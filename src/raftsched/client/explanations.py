@@ -3,7 +3,7 @@
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.messages.fields import enum_value, optional_time
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import explain_pb2
 
@@ -82,18 +82,4 @@ class Explanation:
 
 
 def explanation_value(message: explain_pb2.Explanation, also: tuple[Explanation, ...] = ()) -> Explanation:
-    return Explanation(
-        reason=enum_value(ExplainReason, explain_pb2.ExplainReason.Name, message.reason, "EXPLAIN_REASON_"),
-        summary=message.summary,
-        remedy=message.remedy,
-        command=message.command,
-        job_id=message.job_id or None,
-        execution_id=message.execution_id or None,
-        queue=message.queue,
-        until=optional_time(message, "until"),
-        blocking_job_ids=tuple(message.blocking_job_ids),
-        blocking_execution_ids=tuple(message.blocking_execution_ids),
-        error=message.error,
-        error_class=message.error_class,
-        also=also,
-    )
+    return from_message(Explanation, message, also=also)

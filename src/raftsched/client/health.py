@@ -3,7 +3,7 @@
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.messages.fields import enum_value, optional_time
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import cluster_pb2
 
@@ -71,30 +71,4 @@ class ClusterHealth:
 
 
 def health_value(health: cluster_pb2.GetHealthResponse) -> ClusterHealth:
-    return ClusterHealth(
-        verdict=enum_value(Verdict, cluster_pb2.Verdict.Name, health.verdict, "VERDICT_"),
-        summary=health.summary,
-        problems=tuple(map(_problem_value, health.problems)),
-    )
-
-
-def _problem_value(one: cluster_pb2.HealthProblem) -> HealthProblem:
-    return HealthProblem(
-        kind=enum_value(HealthProblemKind, cluster_pb2.HealthProblemKind.Name, one.kind, "HEALTH_PROBLEM_KIND_"),
-        severe=one.severe,
-        summary=one.summary,
-        next_step=one.next_step,
-        command=one.command,
-        since_time=optional_time(one, "since_time"),
-        may_be_older=one.may_be_older,
-        node=one.node or None,
-        queue=one.queue,
-        handler=one.handler,
-        job_id=one.job_id or None,
-        execution_id=one.execution_id or None,
-        workflow_id=one.workflow_id or None,
-        workflow_name=one.workflow_name,
-        step=one.step,
-        channel=one.channel,
-        error=one.error,
-    )
+    return from_message(ClusterHealth, health)

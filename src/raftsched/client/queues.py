@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import optional_time, span_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import queue_pb2
@@ -87,31 +88,17 @@ def history_values(history: queue_pb2.GetQueueHistoryResponse) -> list[QueueHist
 
 
 def outlook_value(outlook: queue_pb2.GetQueueOutlookResponse) -> QueueOutlook:
-    return QueueOutlook(
-        retrying=outlook.retrying,
-        scheduled=outlook.scheduled,
-        retrying_is_partial=outlook.retrying_is_partial,
-        scheduled_is_partial=outlook.scheduled_is_partial,
-    )
+    return from_message(QueueOutlook, outlook)
 
 
 def rates_value(rates: queue_pb2.QueueRates) -> QueueRates:
-    return QueueRates(
-        ready_per_s=rates.ready_per_s,
-        leased_per_s=rates.leased_per_s,
-        succeeded_per_s=rates.succeeded_per_s,
-        failed_per_s=rates.failed_per_s,
-    )
+    return from_message(QueueRates, rates)
 
 
 def queue_value(queue: queue_pb2.QueueStatus) -> Queue:
-    return Queue(
-        name=queue.name,
-        ready=queue.ready,
-        running=queue.running,
-        workers=queue.workers,
-        oldest_ready_age=span_value(queue.oldest_ready_age) if queue.HasField("oldest_ready_age") else None,
-        rates=rates_value(queue.rates),
+    return from_message(
+        Queue,
+        queue,
         paused=queue.HasField("pause"),
         pause_time=optional_time(queue.pause, "pause_time"),
         paused_by=queue.pause.paused_by,

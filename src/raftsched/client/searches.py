@@ -5,7 +5,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import time_value
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.values import Execution
 from raftsched.v1 import execution_pb2
@@ -62,23 +62,4 @@ class Failures:
 
 
 def group_value(group: execution_pb2.FailureGroup) -> FailureGroup:
-    return FailureGroup(
-        id=group.id,
-        error_class=group.error_class,
-        pattern=group.pattern,
-        count=group.count,
-        dead_letters=group.dead_letters,
-        first_time=time_value(group.first_time),
-        last_time=time_value(group.last_time),
-        example=convert.execution_value(group.example),
-        handlers=tuple(group.handlers),
-        steps=tuple(
-            FailedStep(
-                workflow_id=one.workflow_id,
-                workflow_name=one.workflow_name,
-                step=one.step,
-                scheduled_for=time_value(one.scheduled_for),
-            )
-            for one in group.steps
-        ),
-    )
+    return from_message(FailureGroup, group, example=convert.execution_value(group.example))

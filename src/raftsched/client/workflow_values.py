@@ -5,11 +5,12 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from raftsched.client.messages.convert import execution_value
-from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.fields import enum_value, span_value
 from raftsched.client.messages.frozen import frozen
 from raftsched.client.policies import DependencyRule
 from raftsched.client.values import Execution, SkipReason
-from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
+from raftsched.v1 import workflow_pb2
 
 
 class WorkflowState(StrEnum):
@@ -106,47 +107,23 @@ class WorkflowInfo:
 
 
 def workflow_value(workflow: workflow_pb2.Workflow) -> WorkflowInfo:
-    return WorkflowInfo(
-        id=workflow.id,
-        namespace=workflow.namespace,
-        name=workflow.name,
-        application=workflow.application,
-        state=enum_value(WorkflowState, workflow_pb2.WorkflowState.Name, workflow.state, "WORKFLOW_STATE_"),
-        node_count=workflow.node_count,
-        first_node=workflow.first_node,
+    return from_message(
+        WorkflowInfo,
+        workflow,
         cron=workflow.cron.expression or None,
         time_zone=workflow.cron.time_zone,
         every=span_value(workflow.interval.every) or None,
-        create_time=time_value(workflow.create_time),
-        next_run_time=optional_time(workflow, "next_run_time"),
         last_run=run_value(workflow.last_run) if workflow.HasField("last_run") else None,
-        pause_note=workflow.pause_note,
     )
 
 
 def run_value(run: workflow_pb2.WorkflowRun, nodes: tuple[NodeRun, ...] = ()) -> WorkflowRun:
-    return WorkflowRun(
-        scheduled_for=time_value(run.scheduled_for),
-        state=_state(run.state),
-        counts={_state(one.state): one.count for one in run.counts},
-        failed_nodes=tuple(run.failed_nodes),
-        start_time=optional_time(run, "start_time"),
-        end_time=optional_time(run, "end_time"),
-        nodes=nodes,
-    )
+    return from_message(WorkflowRun, run, counts={_state(one.state): one.count for one in run.counts}, nodes=nodes)
 
 
 def node_run_value(node: workflow_pb2.NodeRun) -> NodeRun:
-    reason = enum_value(SkipReason, execution_pb2.SkipReason.Name, node.skip_reason, "SKIP_REASON_")
-    return NodeRun(
-        name=node.name,
-        job_id=node.job_id,
-        handler=node.handler,
-        depends_on=tuple(node.depends_on),
-        rule=enum_value(DependencyRule, job_pb2.DependencyRule.Name, node.rule, "DEPENDENCY_RULE_"),
-        state=_state(node.state),
-        execution=execution_value(node.execution) if node.HasField("execution") else None,
-        skip_reason=reason if node.skip_reason else None,
+    return from_message(
+        NodeRun, node, execution=execution_value(node.execution) if node.HasField("execution") else None
     )
 
 

@@ -4,11 +4,12 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
+from raftsched.client.ensured import Ensured, EnsureOutcome, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import calendar_message
-from raftsched.client.messages.fields import build, enum_value, require, within
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.fields import build, require, within
 from raftsched.client.schedules import Calendar
 from raftsched.client.values import Job, JobSpec
 from raftsched.v1 import apply_pb2, limit_pb2
@@ -197,12 +198,4 @@ def _limit_message(spec: LimitSpec) -> limit_pb2.Limit:
 
 
 def _value(result: apply_pb2.Ensured, job: Job | None = None) -> Ensured:
-    return Ensured(
-        kind=enum_value(ResourceKind, apply_pb2.ResourceKind.Name, result.kind, "RESOURCE_KIND_"),
-        name=result.name,
-        outcome=enum_value(EnsureOutcome, apply_pb2.EnsureOutcome.Name, result.outcome, "ENSURE_OUTCOME_"),
-        id=result.id,
-        differences=tuple(FieldDifference(one.field, one.before, one.after) for one in result.differences),
-        paused=result.paused,
-        job=job,
-    )
+    return from_message(Ensured, result, job=job)

@@ -12,6 +12,7 @@ from typing import Any
 from raftsched.client import cluster_values, values
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.convert_schedules import recurrence, set_rule, set_schedule
+from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import (
     assign,
     enum_value,
@@ -216,52 +217,20 @@ def _progress(progress: execution_pb2.Progress) -> Progress:
 
 
 def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
-    return values.Attempt(
-        number=attempt.number,
-        worker=attempt.worker,
-        lease_time=optional_time(attempt, "lease_time"),
-        start_time=optional_time(attempt, "start_time"),
-        end_time=optional_time(attempt, "end_time"),
-        outcome=enum_value(
-            values.AttemptOutcome, execution_pb2.AttemptOutcome.Name, attempt.outcome, "ATTEMPT_OUTCOME_"
-        ),
-        error=attempt.error,
-        error_class=attempt.error_class,
-        token=attempt.token,
-        output=attempt.output,
-    )
+    return from_message(values.Attempt, attempt)
 
 
 def triggered_value(response: job_pb2.TriggerJobResponse) -> values.Triggered:
-    return values.Triggered(
-        execution_id=response.execution_id or None,
-        scheduled_for=time_value(response.scheduled_for),
-        skipped=response.skipped,
-    )
+    return from_message(values.Triggered, response)
 
 
 def skipped_value(skipped: execution_pb2.SkippedOccurrence) -> values.SkippedOccurrence:
-    return values.SkippedOccurrence(
-        scheduled_for=time_value(skipped.scheduled_for),
-        last_scheduled_for=time_value(skipped.last_scheduled_for),
-        count=skipped.count,
-        reason=enum_value(values.SkipReason, execution_pb2.SkipReason.Name, skipped.reason, "SKIP_REASON_"),
-    )
+    return from_message(values.SkippedOccurrence, skipped)
 
 
 def occurrence_value(occurrence: execution_pb2.Occurrence) -> values.Occurrence:
-    outcome = occurrence.WhichOneof("outcome")
-    skipped = None
-    if outcome == "skipped":
-        skipped = enum_value(values.SkipReason, execution_pb2.SkipReason.Name, occurrence.skipped, "SKIP_REASON_")
-    return values.Occurrence(
-        scheduled_for=time_value(occurrence.scheduled_for),
-        last_scheduled_for=time_value(occurrence.last_scheduled_for),
-        count=occurrence.count,
-        execution=execution_value(occurrence.execution) if outcome == "execution" else None,
-        skipped=skipped,
-        queued=occurrence.queued,
-    )
+    execution = execution_value(occurrence.execution) if occurrence.HasField("execution") else None
+    return from_message(values.Occurrence, occurrence, execution=execution)
 
 
 def claim_value(response: dedup_pb2.ClaimResponse) -> values.KeyClaim:
@@ -275,76 +244,22 @@ def claim_value(response: dedup_pb2.ClaimResponse) -> values.KeyClaim:
 
 
 def dead_letter_value(dead: execution_pb2.DeadLetter) -> values.DeadLetter:
-    return values.DeadLetter(
-        execution=execution_value(dead.execution),
-        namespace=dead.namespace,
-        handler=dead.handler,
-        job_name=dead.job_name,
-        dead_time=optional_time(dead, "dead_time"),
-    )
+    return from_message(values.DeadLetter, dead, execution=execution_value(dead.execution))
 
 
 def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.ClusterStatus:
-    return cluster_values.ClusterStatus(
-        node=status.node,
-        leader=status.leader or None,
-        has_quorum=status.has_quorum,
-        term=status.term,
-        commit_index=status.commit_index,
-        applied_index=status.applied_index,
-        first_log_index=status.first_log_index,
-        state_digest=status.state_digest,
-        replicated_clock=optional_time(status, "replicated_clock"),
+    return from_message(
+        cluster_values.ClusterStatus,
+        status,
         clock_ahead=span_value(status.clock_ahead) or None,
-        clock_set_back_time=optional_time(status, "clock_set_back_time"),
         clock_set_back_by=span_value(status.clock_set_back_by) or None,
-        version=status.version,
         level=status.level or 1,
         highest_level=status.highest_level or 1,
-        level_held_back_by=tuple(status.level_held_back_by),
-        warnings=tuple(status.warnings),
-        waits_for=tuple(status.waits_for),
-        nodes=node_values(status.nodes),
-        shard_owners=tuple(status.shard_owners),
-        queues=tuple(
-            cluster_values.QueueStatus(name=queue.name, ready=queue.ready, workers=queue.workers)
-            for queue in status.queues
-        ),
-        workers=tuple(worker_value(worker) for worker in status.workers),
-        jobs=status.jobs,
-        executions=status.executions,
-        dead_letters=status.dead_letters,
-        oldest_due_time=optional_time(status, "oldest_due_time"),
-        health=enum_value(cluster_values.NodeHealth, cluster_pb2.NodeHealth.Name, status.health, "NODE_HEALTH_"),
-        cluster_id=status.cluster_id,
-        time_zone_database=status.time_zone_database,
-        alarms=tuple(
-            cluster_values.Alarm(
-                kind=enum_value(cluster_values.AlarmKind, cluster_pb2.AlarmKind.Name, alarm.kind, "ALARM_KIND_"),
-                message=alarm.message,
-            )
-            for alarm in status.alarms
-        ),
-        kept=cluster_values.Kept(
-            skipped_ranges=status.kept.skipped_ranges,
-            attempts=status.kept.attempts,
-            request_ids=status.kept.request_ids,
-            dedup_keys=status.kept.dedup_keys,
-            sessions=status.kept.sessions,
-        ),
     )
 
 
 def worker_value(worker: cluster_pb2.Worker) -> cluster_values.WorkerStatus:
-    return cluster_values.WorkerStatus(
-        session=worker.session,
-        name=worker.name,
-        draining=worker.draining,
-        queues=tuple(worker.queues),
-        leased=worker.leased,
-        handlers=tuple(worker.handlers),
-        expire_time=optional_time(worker, "expire_time"),
-    )
+    return from_message(cluster_values.WorkerStatus, worker)
 
 
 def fill_limit(
@@ -357,30 +272,11 @@ def fill_limit(
 
 
 def limit_value(limit: limit_pb2.Limit) -> values.Limit:
-    return values.Limit(
-        scope=enum_value(values.LimitScope, limit_pb2.LimitScope.Name, limit.scope, "LIMIT_SCOPE_"),
-        name=limit.name,
-        concurrency=limit.concurrency,
-        rate_per_s=limit.rate_per_s,
-        burst=limit.burst,
-        weight=limit.weight,
-        leased=limit.leased,
-    )
+    return from_message(values.Limit, limit)
 
 
 def node_values(nodes: Iterable[cluster_pb2.Node]) -> tuple[cluster_values.NodeStatus, ...]:
-    return tuple(
-        cluster_values.NodeStatus(
-            id=node.id,
-            address=node.address,
-            connected=node.connected,
-            match_index=node.match_index,
-            role=enum_value(cluster_values.NodeRole, cluster_pb2.NodeRole.Name, node.role, "NODE_ROLE_"),
-            version=node.version,
-            http_url=node.http_url,
-        )
-        for node in nodes
-    )
+    return tuple(from_message(cluster_values.NodeStatus, node) for node in nodes)
 
 
 def _rule(rule: job_pb2.DependencyRule) -> values.DependencyRule:
@@ -396,10 +292,6 @@ def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> N
 
 
 def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
-    for field in ("max_attempts", "multiplier"):
-        # On the wire, zero means the default.
-        if getattr(retry, field) == 0:
-            raise InvalidField("must be at least 1; leave it out for the default", field=field)
     assign(message, "max_attempts", retry.max_attempts)
     set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
     if retry.max_backoff is not None:
