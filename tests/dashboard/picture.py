@@ -46,6 +46,8 @@ class Schedule(NamedTuple):
 SCHEDULES = [
     Schedule("refresh-prices", "catalog.refresh", "*/5 * * * *", "UTC", (0, 9, 5), timedelta(minutes=80)),
     Schedule("sync-inventory", "stock.sync", "0 * * * *", "UTC", (0, 9, 0), timedelta(hours=16)),
+    Schedule("expire-carts", "carts.expire", "45 * * * *", "UTC", (0, 8, 45), timedelta(hours=16)),
+    Schedule("rebuild-index", "search.rebuild", "0 4 * * SUN", "Asia/Tokyo", (2, 4, 0), timedelta(weeks=16)),
     Schedule("database-backup", "ops.backup", "0 */6 * * *", "UTC", (0, 6, 0), timedelta(days=4)),
     Schedule("nightly-invoices", "billing.close", "30 2 * * *", "Europe/Berlin", (0, 2, 30), timedelta(days=16)),
     Schedule("sales-report", "reports.sales", "0 18 * * MON-FRI", "America/New_York", (1, 18, 0), timedelta(days=22)),
@@ -91,17 +93,17 @@ def set_time(shop: Shop, clock: Clock, now: datetime) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory, chromium() as browser:
         clock = Clock(Path(directory, "clock"))
-        clock.set_offset(round((SHOWN_AT - timedelta(days=2)).timestamp() - time.time()))
+        clock.set_offset(round((SHOWN_AT - timedelta(days=4)).timestamp() - time.time()))
         machines = dict.fromkeys((1, 2, 3), Machine(environment=clock.environment))
         worker_app = "tests.dashboard.picture:app"
         with closing(Cluster(Path(directory, "cluster"), machines=machines, worker_app=worker_app)) as cluster:
             shop = Shop(cluster.start())
-            until(lambda: (status := shop.get("status"))["level"] == status["highest_level"], "the cluster is at its highest level")
+            shop.wait_for_highest_level()
             shop.start_worker("app-1", queues=("default",))
             for schedule in sorted(SCHEDULES, key=Schedule.last_tick_time):
                 add_with_history(shop, clock, schedule)
             set_time(shop, clock, SHOWN_AT)
-            page = browser.new_page(viewport={"width": 1360, "height": 680}, device_scale_factor=1.5, timezone_id="UTC")
+            page = browser.new_page(viewport={"width": 1440, "height": 700}, device_scale_factor=1.5, timezone_id="UTC")
             visitor = Visitor(page)
             visitor.open(shop.url, "jobs?order=NEXT_RUN")
             visitor.sees(*(schedule.name for schedule in SCHEDULES))

@@ -56,6 +56,9 @@ class Shop:
     def get(self, path: str) -> Any:
         return self.call("GET", path)
 
+    def wait_for_highest_level(self) -> None:
+        until(lambda: (status := self.get("status"))["level"] == status["highest_level"], "the highest level")
+
     def job(self, name: str, handler: str = "warehouse.step", **settings: Any) -> str:
         """Registers a job, which runs now unless it has a schedule, and returns its id."""
         now = {} if settings.keys() & {"cron", "cron_expr", "interval", "run_at"} else {"delay": "0s"}
@@ -92,10 +95,7 @@ def empty_shop(directory: Path, nodes: int = 1) -> Iterator[Shop]:
         Cluster(directory, nodes=nodes, session_ttl_ms=60_000, worker_app="tests.dashboard.handlers:app")
     ) as cluster:
         shop = Shop(cluster.start())
-        until(
-            lambda: (status := shop.get("status"))["level"] == status["highest_level"],
-            "the cluster is at its highest level",
-        )
+        shop.wait_for_highest_level()
         yield shop
 
 

@@ -12,7 +12,6 @@ from playwright.sync_api import expect
 from tests.cluster.harness import Cluster
 from tests.dashboard.shop import Shop, quiet_hour
 from tests.dashboard.visitor import Visitor
-from tests.waiting import until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("screen", ["desktop"])]
 
@@ -36,10 +35,7 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Teams]:
     with closing(Cluster(directory, nodes=1, worker_app="tests.dashboard.handlers:app")) as cluster:
         cluster.nodes[1].command += [f"--auth-user-header={HEADER}", "--auth-trusted-proxy=127.0.0.1"]
         shop = Shop(cluster.start())
-        until(
-            lambda: (status := shop.get("status"))["level"] == status["highest_level"],
-            "the cluster is at its highest level",
-        )
+        shop.wait_for_highest_level()
         shop.start_worker("worker-1")
         shop.job("payroll", cron_expr=f"0 {quiet_hour()} * * *")
         job = shop.job("forecast", namespace="sales", cron_expr=f"0 {quiet_hour()} * * *")

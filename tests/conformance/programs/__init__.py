@@ -1,7 +1,7 @@
 """The program that the suite runs, once for each language.
 
 `PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. GRACE_MS sets its grace period.
-It prints `begin ID` when a handler starts. If the cluster rejects the worker, it prints `error REASON` and exits with 1.
+It prints `begin ID` when a handler starts. If the cluster rejects it, it prints `error REASON` and exits with 1.
 
 | Handler | Payload | Behaviour |
 |---|---|---|
