@@ -47,7 +47,7 @@ class Postgres:
                 return True
             return False
 
-        until(accepts_connections, "PostgreSQL answers")
+        until(accepts_connections, "PostgreSQL accepts connections")
 
     def stop(self) -> None:
         """Stops the server with a fast shutdown, which closes all connections, as a restart of the service does."""

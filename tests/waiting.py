@@ -13,7 +13,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 # This factor multiplies every deadline.
-TIMEOUT_SCALE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
+TIMEOUT_SCALE = float(os.environ.get("RAFTSCHED_TEST_TIMEOUT_SCALE", "1"))
 
 _UNNAMED = "the condition holds"
 _DEFAULT_S = 60.0
@@ -72,4 +72,4 @@ def sleep_while(_fault: str, seconds: float) -> None:
 
 
 def _deadline_error(what: str, deadline_s: float, result: object) -> DeadlinePassed:
-    return DeadlinePassed(f"not within {deadline_s * TIMEOUT_SCALE:g} s: {what}; last answer: {result!r}")
+    return DeadlinePassed(f"not within {deadline_s * TIMEOUT_SCALE:g} s: {what}; last result: {result!r}")

@@ -37,7 +37,7 @@ def _skip_reason() -> str:
         environment = {**os.environ, **clock.environment}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode or abs(int(done.stdout) - time.time() - 3_600) > 60:
-        return f"{SOURCE.name} has no effect here: {done.stderr.strip()}"
+        return f"LD_PRELOAD cannot shift the clock of this Python: {done.stderr.strip()}"
     return ""
 
 

@@ -2,6 +2,7 @@
 
 import uuid
 from collections.abc import Callable, Generator, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -34,21 +35,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """A new cluster of three nodes. At teardown, the nodes must have equal digests."""
-    cluster = Cluster(tmp_path / "cluster")
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster").running() as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")
 def _session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("shared") / "cluster")
-    try:
+    with closing(Cluster(tmp_path_factory.mktemp("shared") / "cluster")) as cluster:
         yield cluster.start()
-    finally:
-        cluster.close()
 
 
 @pytest.fixture

@@ -42,19 +42,19 @@ def _run(*command: str) -> str:
 def _skip_reason() -> str:
     """Returns why test disks are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
-        return "mounting a disk needs root"
+        return "not running as root, which mounting a test disk needs"
     if missing := [command for command in _COMMANDS if shutil.which(command) is None]:
-        return f"no {', '.join(missing)} here"
+        return f"{', '.join(missing)} not installed; on Debian, the packages e2fsprogs and mount have them"
     with tempfile.TemporaryDirectory() as directory:
         try:
             disk = Disk(Path(directory), mebibytes=8)
         except DisksUnavailable as error:
-            return f"no disk in a file here: {error}"
+            return f"this machine cannot mount a disk image on a loop device: {error}"
         try:
             disk.lose_power()
             disk.restore_power()
         except (DisksUnavailable, OSError) as error:
-            return f"no loss of power here: {error}"
+            return f"this machine cannot shut down an ext4 file system to imitate a power loss: {error}"
         finally:
             disk.close()
     return ""

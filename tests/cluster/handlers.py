@@ -29,7 +29,7 @@ async def record(context: Context, _payload: bytes) -> None:
     )
     if order["sleep_ms"]:
         await asyncio.sleep(order["sleep_ms"] / 1_000)
-    while order.get("held_by") and Path(order["held_by"]).exists():  # noqa: ASYNC110, ASYNC240  a test removes it
+    while order.get("blocked_by") and Path(order["blocked_by"]).exists():  # noqa: ASYNC110, ASYNC240  a test removes it
         await asyncio.sleep(0.01)
     succeeds = context.attempt > order["failures"]
     _log.ended(call, now_ms(), succeeds)

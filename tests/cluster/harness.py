@@ -4,6 +4,7 @@ import json
 import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -165,6 +166,13 @@ class Cluster:
             self.protection.make_tokens(self.addresses.values())
         return self
 
+    @contextmanager
+    def running(self) -> Iterator["Cluster"]:
+        """Runs the cluster during a `with` block, and asserts afterwards that the nodes' digests are equal."""
+        with closing(self):
+            yield self.start()
+            self.wait_equal_digests()
+
     def close(self) -> None:
         for process in self.processes:
             process.kill()
@@ -202,11 +210,11 @@ class Cluster:
         return self.api.nodes[number - 1]
 
     def status(self, number: int) -> cluster_pb2.GetStatusResponse | None:
-        return self.node(number).status() if self.nodes[number].answers else None
+        return self.node(number).status() if self.nodes[number].is_responsive else None
 
     def http_url(self, number: int) -> str:
         """The URL of a running node's HTTP port, without a slash at the end."""
-        status = until(lambda: self.status(number), f"node {number} answers")
+        status = until(lambda: self.status(number), f"node {number} responds")
         return next(node.http_url for node in status.nodes if node.id == number)
 
     def statuses(self) -> dict[int, cluster_pb2.GetStatusResponse]:
@@ -214,12 +222,12 @@ class Cluster:
 
         Raises AssertionError if a node has diverged, or if two different digests were ever reported for one index.
         """
-        answers = {number: status for number in self.nodes if (status := self.status(number)) is not None}
-        for number, status in answers.items():
+        statuses = {number: status for number in self.nodes if (status := self.status(number)) is not None}
+        for number, status in statuses.items():
             known = self._digests.setdefault(status.applied_index, status.state_digest)
             assert known == status.state_digest, f"node {number} differs at index {status.applied_index}"
             assert status.health != cluster_pb2.NODE_HEALTH_DIVERGED, f"node {number} says it has diverged"
-        return answers
+        return statuses
 
     def leader(self) -> int:
         """Waits for a leader with a quorum, and returns its number. Of several claims, the highest term wins."""
@@ -234,6 +242,10 @@ class Cluster:
 
         return until(find, "a leader")
 
+    def wait_other_leader(self, than: int) -> int:
+        """Waits until a node other than `than` leads, and returns its number."""
+        return until(lambda: leader if (leader := self.leader()) != than else None, f"a leader other than {than}")
+
     def wait_serving(self, numbers: Sequence[int] | None = None, deadline_s: float = 40.0) -> None:
         """Waits until these nodes (all by default) serve and follow one leader."""
         wanted = list(numbers or self.nodes)
@@ -241,8 +253,8 @@ class Cluster:
         def serving() -> bool:
             for number in wanted:
                 self.nodes[number].require_alive()
-            answers = self.statuses()
-            wanted_statuses = [answers[number] for number in wanted if number in answers]
+            statuses = self.statuses()
+            wanted_statuses = [statuses[number] for number in wanted if number in statuses]
             return (
                 len(wanted_statuses) == len(wanted)
                 and all(status.health == cluster_pb2.NODE_HEALTH_SERVING for status in wanted_statuses)
@@ -260,8 +272,8 @@ class Cluster:
         def equal() -> bool:
             for process in self.nodes.values():
                 process.require_alive()
-            answers = self.statuses().values()
-            return len(answers) == len(self.nodes) and len({status.applied_index for status in answers}) == 1
+            statuses = self.statuses().values()
+            return len(statuses) == len(self.nodes) and len({status.applied_index for status in statuses}) == 1
 
         until(equal, "all nodes have applied the same index")
 

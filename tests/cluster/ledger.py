@@ -45,7 +45,7 @@ def recorded_job(key: str, *, sleep_ms: int = 0, failures: int = 0, blocked_by: 
     Each run sleeps for `sleep_ms`, and then waits while the file `blocked_by` exists. The first `failures` attempts
     fail.
     """
-    payload = {"key": key, "sleep_ms": sleep_ms, "failures": failures, "held_by": blocked_by}
+    payload = {"key": key, "sleep_ms": sleep_ms, "failures": failures, "blocked_by": blocked_by}
     job = job_pb2.Job(handler=HANDLER, payload=json.dumps(payload).encode())
     job.retry.initial_backoff.FromMilliseconds(200)
     return job

@@ -29,6 +29,15 @@ def start_load(cluster: Cluster, *, seconds: int) -> Ledger:
     return ledger
 
 
+def start_workers_and_load(cluster: Cluster, *, seconds: int) -> Ledger:
+    """Starts two workers and the workload, and returns once the first occurrences have run."""
+    for name in ("worker-1", "worker-2"):
+        cluster.start_worker(name)
+    ledger = start_load(cluster, seconds=seconds)
+    wait_progress(ledger, 30)
+    return ledger
+
+
 def wait_progress(ledger: Ledger, more: int, deadline_s: float = 40.0) -> None:
     """Waits until `more` further occurrences have run successfully."""
     goal = ledger.completed() + more

@@ -37,13 +37,13 @@ def _ip(*arguments: str) -> str:
 def _skip_reason() -> str:
     """Returns why network namespaces are unavailable on this machine, or "" if they work."""
     if os.geteuid() != 0:
-        return "network namespaces need root"
+        return "not running as root, which network namespaces need"
     if shutil.which("ip") is None:
-        return "network namespaces need the command ip (Debian: iproute2)"
+        return "ip is not installed; on Debian, .ci/tools installs it"
     try:
         Namespaces([1]).close()
     except NamespacesUnavailable as error:
-        return f"no network namespaces here: {error}"
+        return f"this machine does not allow network namespaces: {error}"
     return ""
 
 

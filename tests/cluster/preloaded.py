@@ -12,8 +12,8 @@ def compiled(source: Path) -> tuple[Path, str]:
     """Compiles a C file. Returns the library's path, and a reason to skip the test, which is "" on success."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
-        return Path(), f"{source.name} needs a C compiler (Debian: apt-get install gcc libc6-dev)"
+        return Path(), "cc is not installed; on Debian, .ci/tools installs it"
     library = Path(tempfile.mkdtemp(prefix="raftsched-preloaded-")) / f"{source.stem}.so"
     command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(source), "-ldl", "-lpthread"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return library, f"{source.name} does not compile here: {done.stderr}" if done.returncode else ""
+    return library, f"the C compiler cannot build {source.name}: {done.stderr}" if done.returncode else ""

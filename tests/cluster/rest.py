@@ -28,4 +28,4 @@ def call(url: str, line: str, body: Any = None, **headers: str) -> Any:
             assert response.status in (200, 201, 503, 504), document
             return response.status < 500 and document
 
-    return until(attempt, f"{line} is answered")
+    return until(attempt, f"{line} succeeds")

@@ -26,11 +26,8 @@ from tests.waiting import DEADLINE_S, TIMEOUT_SCALE, until
 
 @pytest.fixture
 def linked_cluster(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "cluster", breakable_links=True)
-    try:
+    with closing(Cluster(tmp_path / "cluster", breakable_links=True)) as cluster:
         yield cluster.start()
-    finally:
-        cluster.close()
 
 
 async def run_json_command(nodes: list[str], line: str) -> Any:

@@ -26,7 +26,7 @@ def restored(backup: Path, directory: Path) -> Cluster:
 def test_a_backup_under_load_becomes_a_new_cluster(cluster: Cluster, tmp_path: Path) -> None:
     cluster.start_worker("worker-1")
     ledger = start_load(cluster, seconds=60)
-    long_job = ledger.batch({"held": 0}, sleep_ms=600_000)[0]
+    long_job = ledger.batch({"long": 0}, sleep_ms=600_000)[0]
     wait_progress(ledger, 100)
     executing = until(lambda: cluster.api.executions(long_job), "the long job was leased")[0]
     confirmed = {key: entry.job_id for key, entry in ledger.entries.items() if entry.job_id}
@@ -126,7 +126,7 @@ def test_nodes_of_the_old_cluster_and_of_the_new_refuse_each_other(cluster: Clus
     config.write_text(f'cluster_id = "{NEW}"\n{config.read_text()}')
     victim.start()
     until(lambda: "refuse" in victim.tail(200) or "cluster" in cluster.nodes[1].tail(5), "the nodes refuse each other")
-    status = until(lambda: cluster.node(2).status(), "the stray node answers")
+    status = until(lambda: cluster.node(2).status(), "the stray node responds")
     assert not status.has_quorum
 
     victim.kill()

@@ -115,7 +115,7 @@ def test_joining_an_unknown_session_gives_session_lost(stream: RawWorker) -> Non
         Message(credit=worker_pb2.Credit(total=0)),
         completed(),
     ],
-    ids=["release of nothing held", "answer nobody asked for", "no credit", "ack of nothing"],
+    ids=["release of nothing leased", "unrequested cancel reply", "no credit", "ack of nothing"],
 )
 def test_messages_without_meaning_do_nothing(stream: RawWorker, message: Message) -> None:
     stream.hello("odd", QUEUE)
@@ -135,7 +135,7 @@ FLOODS: list[tuple[str, Callable[[int], Message]]] = [
     ("credits", lambda n: Message(credit=worker_pb2.Credit(total=n))),
     ("heartbeats", lambda n: Message(heartbeat=worker_pb2.Heartbeat(sequence=n, held_tokens=range(100)))),
     (
-        "acks of nothing held",
+        "acks of nothing leased",
         lambda n: Message(
             ack=worker_pb2.Ack(
                 sequence=n,
@@ -159,7 +159,7 @@ def test_a_stream_that_floods_is_slowed_or_ended_and_the_node_serves_the_others(
     error = stream.end(5.0)
     if error is not None:
         assert error_of(error)[:2] == (EXHAUSTED, "OVERLOADED")
-    until(lambda: shared_cluster.node(2).status() is not None, "the node answers")
+    until(lambda: shared_cluster.node(2).status() is not None, "the node responds")
     require_serves_workers(shared_cluster)
 
 

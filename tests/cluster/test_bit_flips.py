@@ -137,7 +137,7 @@ def test_corruption_in_a_running_node_is_found_while_the_others_keep_serving(clu
     assert "stopped serving" in command("cluster", "verify", nodes=cluster.addresses.values(), exit_code=1).output
     assert "DIVERGED" in command("cluster", "status", nodes=cluster.addresses.values(), exit_code=None).output
     cluster.nodes[victim].kill()
-    assert not start_or_stop(cluster, victim), "it would tell others what it has"
+    assert not start_or_stop(cluster, victim), "a corrupt node must not start, since it could replicate its data"
 
     repair(cluster, victim)
     assert {result["verdict"] for result in verify(cluster).values()} == {"SAME"}

@@ -34,12 +34,8 @@ def clocks(tmp_path: Path) -> dict[str, Clock]:
 @pytest.fixture
 def cluster(tmp_path: Path, clocks: dict[str, Clock]) -> Iterator[Cluster]:
     machines = {number: Machine(environment=clocks[f"node-{number}"].environment) for number in (1, 2, 3)}
-    cluster = Cluster(tmp_path / "cluster", machines=machines)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", machines=machines).running() as cluster:
+        yield cluster
 
 
 def longest_gap_ms(ledger: Ledger) -> int:
@@ -98,12 +94,12 @@ def test_schedules_resume_after_all_clocks_were_a_year_ahead(cluster: Cluster, c
         jobs = [client.create("h", every=timedelta(seconds=1), overlap="ALLOW").id]
         set_all_offsets(365 * 24 * HOUR_S)
         until(lambda: has_ticked(jobs[0], is_ahead=True), "the cluster follows the wrong clocks")
-        sleep_while("every node hears of the others' clocks", 2 * PROPAGATION_S)
+        sleep_while("the nodes exchange their clock readings", 2 * PROPAGATION_S)
         jobs.append(client.create("h", cron="* * * * * *", overlap="ALLOW").id)
         until(lambda: has_ticked(jobs[1], is_ahead=True), "the cron job runs by the wrong clocks")
         set_all_offsets(0)
         later = client.create("h", run_at=tomorrow)
-        until(lambda: all(has_ticked(job, is_ahead=False) for job in jobs), "both schedules go on")
+        until(lambda: all(has_ticked(job, is_ahead=False) for job in jobs), "both schedules resume")
         assert client.get(later.id).state is JobState.SCHEDULED
     shown = command("cluster", "status", nodes=cluster.addresses.values()).output
     assert "clock set back by" in shown

@@ -27,7 +27,7 @@ def overwrite(file: Path) -> None:
         data.write(b"\xa5" * (file.stat().st_size - 2 * PAGE))
 
 
-@pytest.mark.parametrize("damage", [cut_in_half, overwrite], ids=["cut in half", "overwritten"])
+@pytest.mark.parametrize("corrupt", [cut_in_half, overwrite], ids=["cut in half", "overwritten"])
 @pytest.mark.parametrize("environment", ["log", "state"])
 def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(
     cluster: Cluster, environment: str, corrupt: Callable[[Path], None]
@@ -47,7 +47,7 @@ def test_a_node_with_corrupt_files_stops_and_is_rebuilt_from_the_others(
 
     node = cluster.nodes[victim]
     node.start()
-    until(lambda: not node.alive, "the damaged node has stopped")
+    until(lambda: not node.alive, "the corrupt node has stopped")
     assert "STORE_CORRUPT" in node.tail() or "corrupt" in node.tail()
     ledger.batch({f"meanwhile-{index}": now_ms() + 200 for index in range(300)})
 

@@ -33,7 +33,7 @@ def test_a_stale_token_is_refused_and_the_worker_is_notified(shared_cluster: Clu
     # The worker sends no heartbeat, so its session expires, and the node reports that on the stream.
     assert first.receive("session_lost", 30.0).session_lost.reason
     second = streams.enter_context(RawWorker(shared_cluster.node(2)))
-    second.hello("heir", queue)
+    second.hello("second", queue)
     second.credit(1)
     new_lease = second.lease()
     assert list(new_lease.execution_ids) == [execution_id]
@@ -97,7 +97,7 @@ def test_a_lease_that_did_not_arrive_is_given_to_another(shared_cluster: Cluster
         forgetful.heartbeat()
         return state_of(shared_cluster, job_id) == "PENDING"
 
-    until(is_released, "the lease is given back", every_s=0.3)
+    until(is_released, "the lease is released", every_s=0.3)
     forgetful.credit(2)
     again = forgetful.lease()
     assert list(again.execution_ids) == list(lease.execution_ids)

@@ -46,12 +46,10 @@ def cluster(tmp_path: Path, disks: list[Disk], reserve: str) -> Iterator[Cluster
     """Three nodes, each on a separate small disk."""
     machines = {number: Machine(data_dir=disk.path / "data") for number, disk in enumerate(disks, 1)}
     # The Raft log is kept short, because a log of the default length would fill these disks.
-    cluster = Cluster(tmp_path / "cluster", machines=machines, log_keep_entries=16, disk_reserve=reserve)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(
+        tmp_path / "cluster", machines=machines, log_keep_entries=16, disk_reserve=reserve
+    ).running() as cluster:
+        yield cluster
 
 
 def later(payload: bytes) -> job_pb2.Job:
@@ -107,7 +105,7 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda job: delete(cluster, job.id), cluster.api.list_jobs(handler="later")))
-    until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")
+    until(lambda: not refusal_by(cluster, 1, one_more()), "new jobs are accepted again")
     for node in cluster.nodes.values():
         node.require_alive()
 
@@ -146,7 +144,7 @@ def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda job: delete(cluster, job), old))
-    until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")
+    until(lambda: not refusal_by(cluster, 1, one_more()), "new jobs are accepted again")
     until(lambda: all(ballast.exists() for ballast in ballasts.values()), "the ballast is back")
     for node in cluster.nodes.values():
         node.require_alive()

@@ -94,7 +94,7 @@ def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_
         wait_progress(ledger, BUCKET // 10)
 
         routes.stall_responses()
-        sleep_while("answers to workers are held", RESPONSES_STALLED_S)
+        sleep_while("responses to workers are stalled", RESPONSES_STALLED_S)
         routes.drop_responses()
         disk.fill()
         until(lambda: not cluster.nodes[3].alive, "the node whose disk is full has stopped")
@@ -107,7 +107,7 @@ def test_a_hot_bucket_completes_once_despite_a_leader_kill_a_full_disk_and_lost_
         cluster.nodes[leader].start()
         cluster.wait_serving([1, 2])
         routes.stall_responses()
-        sleep_while("answers to workers are held", RESPONSES_STALLED_S)
+        sleep_while("responses to workers are stalled", RESPONSES_STALLED_S)
         routes.drop_responses()
         disk.free_space()
         cluster.nodes[3].start()

@@ -8,6 +8,7 @@ import sys
 import tomllib
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -93,11 +94,10 @@ def python() -> str:
 
 @pytest.fixture
 def node(python: str, tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000, machines={1: Machine(python=python)})
-    try:
+    with closing(
+        Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=60_000, machines={1: Machine(python=python)})
+    ) as cluster:
         yield cluster.start()
-    finally:
-        cluster.close()
 
 
 def test_a_job_runs_at_the_lowest_versions(python: str, node: Cluster) -> None:

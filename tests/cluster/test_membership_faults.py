@@ -10,7 +10,7 @@ import pytest
 from raftsched.v1 import cluster_pb2
 from tests.cluster.api import RETRYABLE, Node, error_of
 from tests.cluster.harness import Cluster
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, start_workers_and_load, wait_progress
 from tests.cluster.namespaces import require_namespaces
 from tests.waiting import until
 
@@ -23,12 +23,8 @@ TEMPORARY_REFUSALS = {"MEMBERSHIP_CHANGE_IN_PROGRESS", "LEADER_NOT_READY", "QUOR
 def five(tmp_path: Path) -> Iterator[Cluster]:
     """Five nodes with a Raft log so short that a joining or returning node needs a snapshot."""
     require_namespaces()
-    cluster = Cluster(tmp_path / "cluster", nodes=5, namespaces=True, log_keep_entries=32)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", nodes=5, namespaces=True, log_keep_entries=32).running() as cluster:
+        yield cluster
 
 
 def change(cluster: Cluster, what: str, attempt: Callable[[Node], object]) -> None:
@@ -67,10 +63,7 @@ def wait_voters(cluster: Cluster, wanted: set[int]) -> None:
 
 def test_every_job_runs_though_nodes_come_and_go_while_one_is_cut_off_and_leaders_die(five: Cluster) -> None:
     cluster = five
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=12)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=12)
 
     first_leader = cluster.leader()
     cut_off = next(number for number in cluster.nodes if number != first_leader)

@@ -9,7 +9,7 @@ import pytest
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
 from tests.cluster.ledger import timestamp
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, start_workers_and_load, wait_progress
 from tests.cluster.namespaces import require_namespaces
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
@@ -22,12 +22,8 @@ PARTITION_S = 4.0
 
 def network_of(tmp_path: Path, nodes: int) -> Iterator[Cluster]:
     require_namespaces()
-    cluster = Cluster(tmp_path / "cluster", nodes=nodes, namespaces=True)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", nodes=nodes, namespaces=True).running() as cluster:
+        yield cluster
 
 
 @pytest.fixture
@@ -38,10 +34,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 @pytest.fixture
 def five(tmp_path: Path) -> Iterator[Cluster]:
     yield from network_of(tmp_path, 5)
-
-
-def wait_other_leader(cluster: Cluster, than: int) -> int:
-    return until(lambda: leader if (leader := cluster.leader()) != than else None, f"a leader other than {than}")
 
 
 def sessions_at(cluster: Cluster, number: int) -> set[str]:
@@ -59,10 +51,10 @@ def test_an_ack_for_an_isolated_leaders_expired_lease_is_refused(cluster: Cluste
         late.credit(1)
         lease = late.lease()
         cluster.namespaces.isolate(isolated)
-        new_leader = wait_other_leader(cluster, isolated)
+        new_leader = cluster.wait_other_leader(isolated)
         until(lambda: not sessions_at(cluster, new_leader), "its session is over")
         with RawWorker(cluster.node(new_leader)) as second:
-            second.hello("heir", queue)
+            second.hello("second", queue)
             second.credit(1)
             new_lease = second.lease()
             assert list(new_lease.execution_ids) == list(lease.execution_ids)
@@ -78,7 +70,7 @@ def test_an_ack_for_an_isolated_leaders_expired_lease_is_refused(cluster: Cluste
             assert list(refused) == list(lease.execution_ids)
     (execution,) = cluster.api.executions(job_id)
     assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
-    assert (execution.token, execution.lost_leases, execution.worker) == (new_lease.token, 1, "heir")
+    assert (execution.token, execution.lost_leases, execution.worker) == (new_lease.token, 1, "second")
 
 
 def isolate(cluster: Cluster, node: int) -> None:
@@ -96,17 +88,14 @@ def block_inbound(cluster: Cluster, node: int) -> None:
             cluster.namespaces.cut_one_way(other, node)
 
 
-@pytest.mark.parametrize("harm", [isolate, block_inbound, pytest.param(unplug, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("fault", [isolate, block_inbound, pytest.param(unplug, marks=pytest.mark.soak)])
 def test_every_job_runs_though_the_leader_is_cut_off_beyond_the_lease(
     cluster: Cluster, fault: Callable[[Cluster, int], None]
 ) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=10)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=10)
     leader = cluster.leader()
     fault(cluster, leader)
-    wait_other_leader(cluster, leader)
+    cluster.wait_other_leader(leader)
     wait_progress(ledger, 20)
     sleep_while("the leader is cut off beyond the lease", BEYOND_THE_LEASE_S)
     cluster.namespaces.heal_all()
@@ -149,10 +138,7 @@ PARTITIONS = (halves, majorities_ring, alone, bridge)
 def partition_again_and_again(cluster: Cluster, *, seconds: int, seed: int) -> None:
     """Runs a series of partitions under load, and heals the network after every second one."""
     rng = random.Random(seed)
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=seconds // 2)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=seconds // 2)
     for round_number in range(round(seconds / PARTITION_S)):
         partition = PARTITIONS[round_number % len(PARTITIONS)]
         cluster.namespaces.split(partition(cluster, rng))

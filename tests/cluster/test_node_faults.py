@@ -11,7 +11,7 @@ from raftsched.v1 import job_pb2
 from tests.cluster.api import RETRYABLE
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger, recorded_job, timestamp
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, start_workers_and_load, wait_progress
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
@@ -21,10 +21,7 @@ def others(cluster: Cluster, number: int) -> list[int]:
 
 
 def test_every_job_runs_though_the_leader_is_killed(cluster: Cluster) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=12)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=12)
 
     leader = cluster.leader()
     cluster.nodes[leader].kill()
@@ -39,10 +36,7 @@ def test_every_job_runs_though_the_leader_is_killed(cluster: Cluster) -> None:
 
 
 def test_every_job_runs_though_a_dispatching_follower_is_killed(cluster: Cluster) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=10)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=10)
 
     leader = cluster.leader()
 
@@ -66,10 +60,7 @@ def test_every_job_runs_though_a_dispatching_follower_is_killed(cluster: Cluster
 
 
 def test_every_job_runs_though_the_leader_is_frozen_and_it_follows_when_it_thaws(cluster: Cluster) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=12)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=12)
 
     frozen = cluster.leader()
     frozen_at_ms = now_ms()
@@ -92,10 +83,7 @@ def test_every_job_runs_though_the_leader_is_frozen_and_it_follows_when_it_thaws
 
 
 def test_every_job_runs_though_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=10)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=10)
 
     for node in cluster.nodes.values():
         node.kill()
@@ -144,20 +132,13 @@ def test_a_single_node_of_three_accepts_nothing_and_says_why(cluster: Cluster) -
 @pytest.fixture
 def graceful_cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes whose `drain_grace` is longer than the time that a test waits for a node to exit."""
-    cluster = Cluster(tmp_path / "cluster", drain_grace_s=300)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", drain_grace_s=300).running() as cluster:
+        yield cluster
 
 
 def test_a_node_drains_on_sigterm_and_loses_nothing(graceful_cluster: Cluster) -> None:
     cluster = graceful_cluster
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=8)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=8)
     leader = cluster.leader()
     # A load balancer keeps such a health watch open. It must not delay the node's exit for the whole `drain_grace`.
     watch = health_pb2_grpc.HealthStub(cluster.node(leader).channel).Watch(health_pb2.HealthCheckRequest())
@@ -174,12 +155,8 @@ def test_a_node_drains_on_sigterm_and_loses_nothing(graceful_cluster: Cluster) -
 @pytest.fixture
 def short_log_cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Three nodes with a Raft log so short that a node that was down needs a snapshot."""
-    cluster = Cluster(tmp_path / "cluster", log_keep_entries=32)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", log_keep_entries=32).running() as cluster:
+        yield cluster
 
 
 @pytest.mark.parametrize("emptied", [False, True], ids=["was away", "lost its disk"])

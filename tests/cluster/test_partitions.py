@@ -7,35 +7,24 @@ import pytest
 
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
-from tests.cluster.load import finish, start_load, wait_progress
+from tests.cluster.load import finish, start_workers_and_load, wait_progress
 from tests.cluster.processes import now_ms
 from tests.waiting import until
 
 
 @pytest.fixture
 def linked_cluster(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path / "cluster", breakable_links=True)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
-
-
-def other_leader(cluster: Cluster, than: int) -> int:
-    return until(lambda: leader if (leader := cluster.leader()) != than else None, f"a leader other than {than}")
+    with Cluster(tmp_path / "cluster", breakable_links=True).running() as cluster:
+        yield cluster
 
 
 def test_every_job_runs_though_the_leader_is_isolated_again_and_again(linked_cluster: Cluster) -> None:
     cluster = linked_cluster
-    for name in ("worker-1", "worker-2"):
-        cluster.start_worker(name)
-    ledger = start_load(cluster, seconds=15)
-    wait_progress(ledger, 30)
+    ledger = start_workers_and_load(cluster, seconds=15)
     for _ in range(3):
         isolated = cluster.leader()
         cluster.links.isolate(isolated)
-        other_leader(cluster, isolated)
+        cluster.wait_other_leader(isolated)
         wait_progress(ledger, 10)
         cluster.links.heal_all()
         cluster.wait_serving()
@@ -52,7 +41,7 @@ def test_an_isolated_leader_says_that_it_has_no_quorum(linked_cluster: Cluster) 
         return status is not None and not status.has_quorum
 
     until(says_so, "the isolated node knows")
-    other_leader(cluster, isolated)
+    cluster.wait_other_leader(isolated)
     cluster.links.heal_all()
     cluster.wait_serving()
 

@@ -15,6 +15,7 @@ from tests.cluster.ledger import timestamp
 from tests.cluster.load import finish, start_load, wait_progress
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
+from tests.programs import require_program
 
 DISK_MEBIBYTES = 192
 QUEUE = "confirmed"
@@ -39,12 +40,8 @@ def disks(tmp_path: Path) -> Iterator[dict[int, Disk]]:
 @pytest.fixture
 def cluster(tmp_path: Path, disks: dict[int, Disk]) -> Iterator[Cluster]:
     machines = {number: Machine(data_dir=disk.path / "data") for number, disk in disks.items()}
-    cluster = Cluster(tmp_path / "cluster", machines=machines)
-    try:
-        yield cluster.start()
-        cluster.wait_equal_digests()
-    finally:
-        cluster.close()
+    with Cluster(tmp_path / "cluster", machines=machines).running() as cluster:
+        yield cluster
 
 
 def lose_all_power(cluster: Cluster, disks: dict[int, Disk]) -> None:
@@ -69,7 +66,7 @@ def test_a_disk_that_loses_power_has_forgotten_what_was_not_synced(disks: dict[i
 
 
 def test_a_disk_comes_back_though_another_mount_namespace_has_a_copy_of_it(disks: dict[int, Disk]) -> None:
-    command = ["unshare", "--mount", "sh", "-c", "echo; exec cat"]
+    command = [require_program("unshare", "on Debian, util-linux has it"), "--mount", "sh", "-c", "echo; exec cat"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdout is not None
         assert other.stdout.readline()

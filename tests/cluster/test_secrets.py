@@ -20,9 +20,9 @@ from tests.cluster.processes import Process, free_ports
 from tests.waiting import until
 from tests.webhook_receiver import Receiver, receiving
 
-OLD_PASSWORD, PASSWORD = "planted-old-mail-password", "planted-mail-password"
-URL_PASSWORD, URL_KEY, HEADER = "planted-url-password", "planted-url-key", "planted-header"
-WRONG_TOKEN = "planted-wrong-token-0123456789"
+OLD_PASSWORD, PASSWORD = "canary-old-mail-password", "canary-mail-password"
+URL_PASSWORD, URL_KEY, HEADER = "canary-url-password", "canary-url-key", "canary-header"
+WRONG_TOKEN = "canary-wrong-token-0123456789"
 # A forked process would show its parent's command line. This variable prevents the fork; see forks.py.
 OWN_PROCESS = {"PYTHONUNBUFFERED": "1"}
 LISTINGS = ("token list", "auth whoami", "audit", "alert list", "alert channel list", "cluster status", "failures")
@@ -88,7 +88,7 @@ class Transcript:
         with closing(HTTPSConnection(self.cluster.http_url(1).removeprefix("https://"), context=tls)) as connection:
             connection.request("GET", path, headers={"Authorization": f"Bearer {token}"})
             with connection.getresponse() as response:
-                self.shown[f"answer {len(self.shown)}: {path}"] = f"{response.headers}{response.read().decode()}"
+                self.shown[f"response {len(self.shown)}: {path}"] = f"{response.headers}{response.read().decode()}"
                 return response.status
 
 

@@ -87,14 +87,14 @@ class Reader:
         self, path: str, token_name: str = "", *, number: int = 1, tls: ssl.SSLContext | None = None
     ) -> int:
         address = f"127.0.0.1:{self.ports[number - 1] + HTTP_PORT_DISTANCE}"
-        headers = {"Authorization": f"Bearer {Path(f'{holder}.token').read_text().strip()}"} if token_name else {}
+        headers = {"Authorization": f"Bearer {Path(f'{token_name}.token').read_text().strip()}"} if token_name else {}
         with closing(HTTPSConnection(address, context=tls) if tls else HTTPConnection(address)) as connection:
             connection.request("GET", path, headers=headers)
             with connection.getresponse() as response:
                 return response.status
 
     def is_refused(self, token_name: str, line: str, reason: str = "PERMISSION_DENIED") -> None:
-        result = self.type(f"RAFTSCHED_TOKEN_FILE={token_name and f'{holder}.token'} raftsched --json {line}")
+        result = self.type(f"RAFTSCHED_TOKEN_FILE={token_name and f'{token_name}.token'} raftsched --json {line}")
         assert result is not None
         assert (result.exit_code != 0, reason in result.stderr) == (True, True), result.output
 

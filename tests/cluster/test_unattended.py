@@ -32,4 +32,4 @@ def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_p
                     indexes.add(newest.index)
             return all(len(indexes) >= 2 for indexes in verified_at.values())
 
-        until(all_verified_twice, "every node was found whole twice")
+        until(all_verified_twice, "every node was verified twice")

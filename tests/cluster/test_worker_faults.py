@@ -17,7 +17,7 @@ COUNT = 20
 @pytest.fixture
 def block_file(tmp_path: Path) -> Path:
     """A file that blocks handlers until the test removes it, so that no run ends before the fault."""
-    file = tmp_path / "hold"
+    file = tmp_path / "block"
     file.touch()
     return file
 
@@ -36,7 +36,7 @@ def test_a_killed_workers_executions_run_again_on_another_worker(cluster: Cluste
     ledger = start_long_runs(cluster, blocked_by=str(block_file))
     doomed.kill()
     block_file.unlink()
-    cluster.start_worker("heir")
+    cluster.start_worker("second")
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
     cluster.wait_drained()
 
@@ -46,7 +46,7 @@ def test_a_killed_workers_executions_run_again_on_another_worker(cluster: Cluste
         (execution,) = cluster.api.executions(entry.job_id)
         assert execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED
         # The crash of a worker is not a failure of the job.
-        assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 1, "heir")
+        assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 1, "second")
 
 
 def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_do_not_count(
@@ -57,7 +57,7 @@ def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_d
     frozen.freeze()
     block_file.unlink()
     frozen_at_ms = now_ms()
-    cluster.start_worker("heir")
+    cluster.start_worker("second")
     until(ledger.one_offs_done, "all have run on the other worker", 40.0)
     assert now_ms() - frozen_at_ms >= SESSION_TTL_MS - 1_000, "leases ended before the session did"
     frozen.thaw()
@@ -68,8 +68,8 @@ def test_a_worker_frozen_beyond_its_session_loses_its_leases_and_its_late_acks_d
     for key, entry in ledger.entries.items():
         (execution,) = cluster.api.executions(entry.job_id)
         if key.startswith("long-"):
-            assert execution.worker == "heir"
-    until(lambda: cluster.worker_names() >= {"frozen", "heir"}, "the frozen worker has a session again")
+            assert execution.worker == "second"
+    until(lambda: cluster.worker_names() >= {"frozen", "second"}, "the frozen worker has a session again")
 
 
 def test_every_job_runs_though_workers_are_killed_one_after_the_other(cluster: Cluster) -> None:
@@ -84,7 +84,7 @@ def test_every_job_runs_though_workers_are_killed_one_after_the_other(cluster: C
 
 
 def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -> None:
-    stopping = cluster.start_worker("leaving")
+    stopping = cluster.start_worker("stopping")
     ledger = start_long_runs(cluster, sleep_ms=1_500)
     assert stopping.terminate() == 0
     cluster.wait_drained()

@@ -86,7 +86,7 @@ def kubernetes(tmp_path: Path) -> Iterator[Kubernetes]:
             process = Process(name, words, tmp_path / f"{name}.log", {})
             process.start()
             stack.callback(process.kill)
-        until(lambda: process.require_alive() or server.is_up(), "the API server answers", 180)
+        until(lambda: process.require_alive() or server.is_up(), "the API server responds", 180)
         yield server
 
 

@@ -61,7 +61,7 @@ def history(text: str) -> list[Call]:
 
 @pytest.fixture(scope="module")
 def porcupine(tmp_path_factory: pytest.TempPathFactory) -> Porcupine:
-    return Porcupine(require_program("go"), tmp_path_factory.mktemp("judge"))
+    return Porcupine(require_program("go"), tmp_path_factory.mktemp("checker"))
 
 
 @pytest.mark.parametrize("case", ACCEPTED)

@@ -46,7 +46,7 @@ def main(name: str, *addresses: str) -> None:
         job_ids = list(client.create_many(specs, request_id=name))
         for number in itertools.count():
             assert list(client.create_many(specs, request_id=name)) == job_ids
-            client.pause(job_ids[0], "for good", request_id=name)
+            client.pause(job_ids[0], "permanent", request_id=name)
             assert [job.id for job in client.list(labels={"a": name}, page_size=1)] == job_ids
             call_everything(client, f"{name} {number}")
             if stop.wait(PAUSE_S):

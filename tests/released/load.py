@@ -48,7 +48,7 @@ class Load:
                 process.require_alive()
             return all(file.stat().st_size > size for file, size in sizes.items())
 
-        until(have_grown, "workers and callers of both releases go on", 60)
+        until(have_grown, "workers and callers of both releases make progress", 60)
 
     def finish(self) -> None:
         """Stops the callers. Asserts that no call failed, and that no run so far was lost, early or duplicated."""

@@ -173,7 +173,7 @@ async def test_a_field_that_the_old_node_lacks_is_dropped_or_names_its_release(m
         return (await pool.call(lambda stubs: stubs.jobs.CreateJob, request, timeout_s=DEADLINE_S)).job
 
     try:
-        assert (await create(run_at={}, wait_reason="copied from an answer")).id
+        assert (await create(run_at={}, wait_reason="copied from a response")).id
         with pytest.raises(NodeTooOld) as refusal:
             await create(delay={"seconds": 5})
     finally:

@@ -9,9 +9,11 @@ import pytest
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
 from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import SECOND
 from tests.waiting import until
 
-pytestmark = pytest.mark.cluster
+# Release 0.2.0 is the last without the cluster secret.
+pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", [SECOND], ids=str)]
 
 SECRET = "0123456789abcdef" * 2
 

@@ -7,9 +7,11 @@ from tests.cluster.commands import command
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
 from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import SECOND
 from tests.waiting import until
 
-pytestmark = pytest.mark.cluster
+# Release 0.2.0 is the last without recovery.
+pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", [SECOND], ids=str)]
 
 
 def create(cluster: MixedCluster, key: str, node: Node) -> int:

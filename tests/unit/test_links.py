@@ -45,7 +45,7 @@ def test_one_direction_is_stalled_and_its_broken_connections_lose_their_messages
             connection.sendall(b"a")
             assert accepted.recv(10) == b"a"
             links.stall(1, 2)
-            until(lambda: not links.is_forwarding(1, 2), "the link holds")
+            until(lambda: not links.is_forwarding(1, 2), "the link is stalled")
             assert links.is_forwarding(2, 1)
             connection.sendall(b"lost")
             links.break_connections(1, 2)
@@ -65,7 +65,7 @@ def test_a_route_delivers_requests_drops_responses_and_accepts_new_connections()
                 routes.stall_responses()
                 connection.sendall(b"asked")
                 assert accepted.recv(10) == b"asked"
-                accepted.sendall(b"answer")
+                accepted.sendall(b"response")
                 connection.settimeout(0.2)
                 with pytest.raises(TimeoutError):
                     connection.recv(10)

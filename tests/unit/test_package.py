@@ -17,6 +17,7 @@ from packaging.utils import canonicalize_name
 import raftsched
 from raftsched import client
 from raftsched.v1 import job_pb2_grpc
+from tests.programs import require_program
 
 ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -56,9 +57,10 @@ def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "unpacked"
 
 
-@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a git checkout")
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="this directory is not a git checkout")
 def test_the_source_archive_holds_every_committed_file(sdist: Path) -> None:
-    listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    command = [require_program("git"), "ls-files", "-z"]
+    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert not {name for name in listed.split("\0") if (ROOT / name).is_file()} - files_in(sdist)
     assert os.access(sdist / "tests" / "run", os.X_OK)
 

@@ -36,7 +36,7 @@ def outcome_of(directory: Path, files: dict[str, str], *options: str, **environm
 
 def test_until_returns_the_first_true_result_or_reports_the_last() -> None:
     assert until(iter([None, 0, "ready"]).__next__, every_s=0) == "ready"
-    with pytest.raises(DeadlinePassed, match=r"a leader; last answer: \[\]"):
+    with pytest.raises(DeadlinePassed, match=r"a leader; last result: \[\]"):
         until(list, "a leader", 0)
 
 
@@ -44,8 +44,8 @@ async def test_eventually_takes_both_kinds_of_condition_and_ends_one_that_hangs(
     results = iter([None, "first", None, "second"])
     assert await eventually(results.__next__) == "first"
     assert await eventually(lambda: asyncio.sleep(0, next(results))) == "second"
-    with pytest.raises(DeadlinePassed, match="an answer"):
-        await eventually(asyncio.Event().wait, "an answer", 0)
+    with pytest.raises(DeadlinePassed, match="an event"):
+        await eventually(asyncio.Event().wait, "an event", 0)
     with pytest.raises(TimeoutError):
         await eventually(lambda: asyncio.wait_for(asyncio.Event().wait(), 0))
 
@@ -68,7 +68,7 @@ def test_a_local_run_ends_by_naming_what_it_skipped_and_why(tmp_path: Path) -> N
 
 def test_a_test_that_hangs_ends_at_the_scaled_time_limit(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
-    assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_PATIENCE="0.001")
+    assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_TIMEOUT_SCALE="0.001")
 
 
 def item(nodeid: str, marker: str = "") -> SimpleNamespace:

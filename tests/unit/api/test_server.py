@@ -1,7 +1,6 @@
 """Health, reflection, ports and draining, as a client sees them over a real channel."""
 
 import asyncio
-import shutil
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from raftsched.api import server as server_module
 from raftsched.api.server import ApiServer, Service
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2, worker_pb2, worker_pb2_grpc
+from tests.programs import require_program
 from tests.unit.api.support import Api, LocalCore, running_api
 from tests.waiting import DEADLINE_S
 
@@ -162,7 +162,6 @@ async def test_a_port_in_use_is_an_error_that_names_it(tmp_path: Path) -> None:
         core.machine.close()
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path: Path) -> None:
     key, certificate = make_certificate(tmp_path)
     core = LocalCore(tmp_path)
@@ -184,7 +183,16 @@ async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path
 def make_certificate(directory: Path) -> tuple[bytes, bytes]:
     """Creates a key and a self-signed certificate for localhost."""
     key, certificate = directory / "key.pem", directory / "certificate.pem"
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    command = [
+        require_program("openssl"),
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:prime256v1",
+        "-nodes",
+    ]
     command += ["-keyout", str(key), "-out", str(certificate), "-days", "2"]
     command += ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
     subprocess.run(command, check=True, capture_output=True)

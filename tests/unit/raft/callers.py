@@ -13,6 +13,7 @@ from raftsched.node.credentials.files import watch_tls
 from raftsched.raft.peer_auth import PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, peer_address
 from tests.cluster.processes import free_ports
+from tests.programs import require_program
 from tests.unit.raft.live import LiveNode
 from tests.waiting import DEADLINE_S
 
@@ -51,7 +52,16 @@ def make_certificate(directory: Path, names: str, signed_by: Path | None = None,
     The certificate in the directory `signed_by` signs it; without one it is self-signed.
     """
     directory.mkdir()
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    command = [
+        require_program("openssl"),
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:prime256v1",
+        "-nodes",
+    ]
     command += ["-subj", f"/CN={directory.name}", "-addext", f"subjectAltName={names}", "-days", str(days)]
     command += ["-keyout", str(directory / "key.pem"), "-out", str(directory / "certificate.pem")]
     if signed_by is not None:

@@ -3,7 +3,6 @@
 import ctypes
 import itertools
 import os
-import shutil
 import subprocess
 import sys
 from contextlib import closing, suppress
@@ -14,6 +13,7 @@ import pytest
 
 from raftsched.raft.log import RaftLog
 from raftsched.store.files.structure import check_structure
+from tests.programs import require_program
 
 ENTRIES = 8
 
@@ -45,10 +45,13 @@ def write_logs(directory: Path) -> None:
         sys.stdout.write(f"{call} {confirmed}\n")
 
 
-@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs Linux and a C compiler")
+@pytest.mark.skipif(sys.platform != "linux", reason="this system is not Linux, which LD_PRELOAD shims need")
 def test_a_log_is_whole_after_any_one_refused_write(tmp_path: Path) -> None:
     library = tmp_path / "refusing_disk.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("refusing_disk.c")], check=True)
+    subprocess.run(
+        [require_program("cc"), "-shared", "-fPIC", "-o", library, Path(__file__).with_name("refusing_disk.c")],
+        check=True,
+    )
     environment = os.environ | {"LD_PRELOAD": str(library)}
     written = subprocess.check_output([sys.executable, __file__, tmp_path], env=environment, text=True)
     completed = 0

@@ -138,7 +138,7 @@ async def test_a_stopping_worker_says_what_it_waits_for_in_the_applications_form
 def as_first_process() -> tuple[str, ...]:
     command = ("unshare", "--pid", "--fork", "--kill-child")
     if not shutil.which("unshare") or subprocess.run([*command, "true"], capture_output=True).returncode:
-        pytest.skip("a process namespace needs root")
+        pytest.skip("unshare cannot create a PID namespace, which needs root")
     return command
 
 

@@ -8,24 +8,11 @@ from raftsched.store import keys
 from raftsched.store.environment import TABLE_NAMES
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2, worker_pb2
-from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, minutely
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, NOT_OF_JOBS, START_MS, Node, minutely
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 ALL = job_pb2.CATCH_UP_POLICY_ALL
-# Interned rows stay. Sessions and the history of queues belong to no job.
-NOT_OF_JOBS = {
-    "feed",
-    "schedules",
-    "schedule_ids",
-    "profiles",
-    "profile_ids",
-    "interned",
-    "ticks",
-    "meta",
-    "sessions",
-    "queue_history",
-}
 
 
 def delete(job: int) -> command_pb2.DeleteJob:

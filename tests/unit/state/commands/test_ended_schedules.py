@@ -9,16 +9,12 @@ from raftsched.state.results import Done, JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
-from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_command, minutely
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minute, minutely
 from tests.unit.state.support.updates import etag, update
 
 pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
-
-
-def minute(number: int) -> int:
-    return START_MS + number * MINUTE_MS
 
 
 def final(count: int = 1, ticks: int = 2, **settings: object) -> command_pb2.CreateJobs:

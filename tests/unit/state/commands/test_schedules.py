@@ -10,15 +10,11 @@ from raftsched.state.results import Done, Fired
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
-from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minutely, replayed
+from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minute, minutely, replayed
 
 pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
-
-
-def minute(number: int) -> int:
-    return START_MS + number * MINUTE_MS
 
 
 def extend(after: int, *numbers: int) -> command_pb2.ExtendTicks:

@@ -10,17 +10,13 @@ from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRe
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, SUCCEEDED, Node
+from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, SUCCEEDED, Node, minute
 
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
 CATCH_UP = execution_pb2.SKIP_REASON_CATCH_UP
 DEADLINE = execution_pb2.SKIP_REASON_START_DEADLINE
 BACKFILL = execution_pb2.EXECUTION_CAUSE_BACKFILL
 TRIGGER = execution_pb2.EXECUTION_CAUSE_TRIGGER
-
-
-def minute(number: int) -> int:
-    return START_MS + number * MINUTE_MS
 
 
 def listed(

@@ -52,6 +52,19 @@ CANCELLED = ExecutionState.CANCELLED
 SNOOZED = ExecutionState.SNOOZED
 
 ALL_SHARDS = range(keys.SHARDS)
+# The tables that keep rows after all jobs are deleted: interned rows, and data that belongs to no job.
+NOT_OF_JOBS = {
+    "feed",
+    "schedules",
+    "schedule_ids",
+    "profiles",
+    "profile_ids",
+    "interned",
+    "ticks",
+    "meta",
+    "sessions",
+    "queue_history",
+}
 
 
 def profile(**settings: Any) -> command_pb2.Profile:
@@ -68,6 +81,11 @@ def profile(**settings: Any) -> command_pb2.Profile:
         "catch_up": job_pb2.CATCH_UP_POLICY_LATEST,
     }
     return command_pb2.Profile(**{**values, **settings})
+
+
+def minute(number: int) -> int:
+    """Returns the time `number` minutes after START_MS."""
+    return START_MS + number * MINUTE_MS
 
 
 def minutely(count: int, first: int = 1) -> list[int]:

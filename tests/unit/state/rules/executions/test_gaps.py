@@ -15,23 +15,11 @@ from raftsched.store import id_columns, keys
 from raftsched.store.environment import TABLE_NAMES
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import ExecutionFilter
-from tests.unit.state.support.machines import CANCELLED, DEAD_LETTER, MINUTE_MS, Node, minutely
+from tests.unit.state.support.machines import CANCELLED, DEAD_LETTER, MINUTE_MS, NOT_OF_JOBS, Node, minutely
 from tests.unit.state.support.searches import all_pages
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 TICKS = minutely(5_000)
-NOT_OF_JOBS = {
-    "feed",
-    "schedules",
-    "schedule_ids",
-    "profiles",
-    "profile_ids",
-    "interned",
-    "ticks",
-    "meta",
-    "sessions",
-    "queue_history",
-}
 
 
 @pytest.fixture

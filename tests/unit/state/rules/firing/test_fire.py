@@ -14,6 +14,7 @@ from tests.unit.state.support.machines import (
     PENDING,
     START_MS,
     Node,
+    minute,
     minutely,
 )
 
@@ -23,10 +24,6 @@ ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 ALL = job_pb2.CATCH_UP_POLICY_ALL
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
 CATCH_UP = execution_pb2.SKIP_REASON_CATCH_UP
-
-
-def minute(number: int) -> int:
-    return START_MS + number * MINUTE_MS
 
 
 def test_nothing_fires_before_its_time_and_everything_at_it(node: Node) -> None:

@@ -9,7 +9,7 @@ from raftsched.state.results import Fired, JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
-from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minutely
+from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minute, minutely
 
 pytestmark = on_both_paths
 
@@ -20,10 +20,6 @@ NONE = job_pb2.CATCH_UP_POLICY_NONE
 CATCH_UP = execution_pb2.SKIP_REASON_CATCH_UP
 PAUSED = execution_pb2.SKIP_REASON_PAUSED
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
-
-
-def minute(number: int) -> int:
-    return START_MS + number * MINUTE_MS
 
 
 def make(node: Node, *, cron: bool, ticks: int = 200, **settings: object) -> int:
