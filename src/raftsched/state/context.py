@@ -90,7 +90,8 @@ class ApplyContext:
         # Keys of cancelled or deleted jobs whose history was too long for one command to search for unfinished
         # executions. Lease cancels any execution of these jobs instead of granting it.
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
-        # Keys of jobs whose unfinished executions are temporarily listed in the store; see unfinished.py.
+        # Keys of jobs whose unfinished executions are listed in the store although their overlap policy does not
+        # normally need that, for example after a replay; see rules/executions/unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
         # Keys of successors: jobs that replaced another job of the same name, and whose overlap policy also counts the
         # runs of that predecessor.
@@ -110,7 +111,8 @@ class ApplyContext:
         self.trace = ""
         # Whether this node proposed the current command and waits for its result.
         self.is_own = False
-        # The API caller behind the current command; empty for commands from nodes and workers.
+        # The identity of the API caller behind the current command, for the audit trail; empty for commands from nodes
+        # and workers.
         self.caller = audit_pb2.Caller()
         # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
         # finished execution cannot import the commands that react to it.
@@ -121,6 +123,9 @@ class ApplyContext:
 
         This replaces `executions`, `feed` and `names`, so no other object may cache them across commands.
         """
+        # The old `executions` may have buffered changes to the execution index. If those were written later, they
+        # would overwrite what the new `executions` has changed in the meantime.
+        self.writer.view().catch_up()
         changes = self.feed.changes
         self._use_level(level)
         self.feed.changes = changes
@@ -135,11 +140,18 @@ class ApplyContext:
         self.executions.on_transition = self.feed.executions
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
-        """Returns the ready queue for executions with this suspicion, which grows as their workers crash."""
+        """Returns the ready queue for executions with this suspicion.
+
+        An execution's suspicion grows each time that its worker crashes; see model/suspicion.py. Suspects have separate
+        ready queues.
+        """
         return self.suspects.ready(suspicion) if is_suspect(suspicion) else self.ready
 
     def limits_eased(self, slots: Sequence[int]) -> None:
-        """Notifies the ready queues that these limits may have capacity again. A slot is the number of a limit."""
+        """Notifies the ready queues that these limits may have capacity again.
+
+        `slots` are the numbers that identify the limits.
+        """
         if slots:
             self.ready.limits_eased(slots)
             self.suspects.limits_eased(slots)

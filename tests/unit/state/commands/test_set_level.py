@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.internal.v1.command_pb2 import SetLevel
+from raftsched.internal.v1.command_pb2 import DeleteJob, SetLevel
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, OtherFormat
 from raftsched.store import keys
@@ -36,6 +36,19 @@ def test_the_rise_to_level_3_begins_no_migration_of_level_2_again(first: Node) -
     assert first.machine.level == 3
     assert dict(first.table("meta"))[meta_keys.META_LAST_JOB_OF_LEVEL_1] == keys.pack_id(old)
     assert {table: first.table(table) for table in before} == before
+
+
+@pytest.mark.parametrize("level", range(levels.LEVEL_2, levels.HIGHEST))
+def test_an_execution_deleted_right_after_a_rise_leaves_the_index(level: int, tmp_path: Path) -> None:
+    node = Node(tmp_path / "node", level=level)
+    (job,) = node.create()
+    node.fire()
+    node.do(SetLevel(level=level + 1))
+    node.do(DeleteJob(job=job))
+    node.tick()
+    node.machine.commit()
+    assert (node.table("executions"), node.table("execution_index")) == ([], [])
+    node.machine.close()
 
 
 def test_the_level_survives_a_restart_and_is_part_of_a_snapshot(first: Node, tmp_path: Path) -> None:
