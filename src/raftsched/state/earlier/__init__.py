@@ -7,5 +7,6 @@ During a rolling upgrade, this code must make exactly the same writes as the old
 * `context.py` selects the subclasses in `executions`, `feed` and `names`.
 * `commands/set_level.py` calls `retirements` once, when the cluster reaches level 3.
 
-Code that reads old rows, and migrations that continue at level 3, stay with the features that they belong to.
+Code that reads old rows, and migrations that continue at level 3, are not here but beside the current code of their
+feature.
 """

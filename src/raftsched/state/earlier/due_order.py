@@ -16,7 +16,11 @@ from raftsched.store import keys
 
 
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Works like `due.take`, but within each second it empties one shard before it starts the next."""
+    """Removes up to `limit` jobs and retries that are due. Returns them, and whether more are due.
+
+    `due.take` merges the shards by exact time and id. This function orders them only by second, and within each second
+    empties one shard before it starts the next.
+    """
     cursor = context.writer.cursor(context.tables.due)
     now_ms = context.now_ms
     heads = []

@@ -1,7 +1,7 @@
-"""Applies the Ensure command at level 2.
+"""Applies the Ensure command, by which `apply` creates, updates, replaces or prunes a resource, as level 2 does.
 
-Replaced and pruned jobs finish their executions and are then cancelled, as at level 3. But they lose their name at
-once, and transfer no work to their successors.
+Replaced and pruned jobs finish their executions and are then cancelled, as at level 3. But their names no longer refer
+to them, and they transfer no missed ticks or other work to the jobs that replace them.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
     """Ends the jobs' schedules, and starts their retirement.
 
-    Returns the time up to which they have processed their ticks.
+    Returns the time up to which they have fired or skipped their ticks.
     """
     processed_ms = 0
     jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))

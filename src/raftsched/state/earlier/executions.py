@@ -15,7 +15,10 @@ from raftsched.store.executions.table import Executions, IdRange
 
 
 class ExecutionsOfLevel2(Executions):
-    """Writes the search index as part of each change, so that its rows are included in the state digest."""
+    """Writes the index for execution searches together with each change of an execution.
+
+    Its rows are therefore part of the state's digest, and must be exactly those that the release of level 2 writes.
+    """
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:  # noqa: ARG002
         return self.find(columns.ranges(ids))

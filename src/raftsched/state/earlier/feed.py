@@ -1,6 +1,7 @@
 """Writes the change feed, the log of events that clients can watch, as cluster levels 1 and 2 do.
 
-A feed row consists of sections. A source is the namespace, queue and handler that an event belongs to.
+The feed has one row per log entry. A row consists of *sections*, each with the events of one type. An event's *source*
+is the namespace, queue and handler that it belongs to.
 """
 
 from collections.abc import Iterable, Sequence

@@ -20,7 +20,7 @@ from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import rows
 
-# The size that level 1 assumes for a busy worker's lease block.
+# The size that level 1 assumes for a busy worker's lease block; see `_interleave_lanes`.
 _LEASED_TOGETHER = 1_000
 
 
@@ -45,7 +45,7 @@ class _EagerlyNumberedBatch(Batch):
 
 
 def _fire_by_rules(context: ApplyContext, taken: Taken, batch: _EagerlyNumberedBatch) -> None:
-    """Fires jobs in the order of level 2, which orders each group with one schedule and set of policies separately."""
+    """Fires jobs in the order of level 2: groups them by schedule and policies, and orders each group separately."""
     found, profiles, any_has_run = fire.read_jobs(context, taken)
     kinds = [(one.firing, job_row[rows.JOB_SCHEDULE]) for one, job_row in zip(profiles, found.rows, strict=False)]
     for _, alike in found.by(kinds):
@@ -91,7 +91,8 @@ def _fire_by_profile(context: ApplyContext, taken: Taken, batch: Batch) -> None:
 def _interleave_lanes(groups: Sequence[tuple[bytes, Sequence[int]]]) -> Sequence[int]:
     """Returns the jobs' positions in firing order, given each lane with the positions of its jobs.
 
-    The lanes are interleaved round-robin, in chunks that divide one lease block evenly among them.
+    The lanes are interleaved round-robin, in chunks of _LEASED_TOGETHER divided by the number of lanes. A lease of that
+    size, which takes equally from each lane, then gets consecutive ids.
     """
     if len(groups) == 1:
         ((_, jobs),) = groups

@@ -1,4 +1,4 @@
-"""Writes the index of job names as cluster level 1 does, where the key is a digest of the namespace and name."""
+"""Writes the index of job names as cluster level 1 does, where the key is a hash of the namespace and name."""
 
 from collections.abc import Sequence
 

@@ -35,7 +35,11 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def _retire_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
-    """Flags a retiring workflow's steps, so that a resume by name does not restart its stopped roots."""
+    """Flags a retiring workflow's steps as replaced or pruned.
+
+    Its one-off steps without upstreams were paused to keep them from starting. Without the flag, a resume by the
+    workflow's name would restart them.
+    """
     writer, is_pruned = context.writer, get_declaration(context.writer, operation.declaration) is None
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(operation.declaration), keys.pack_id(operation.first))
