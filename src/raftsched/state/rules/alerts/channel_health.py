@@ -1,7 +1,9 @@
-"""Tracks the delivery health of each alert channel. From level 3 on.
+"""Tracks the delivery health of each alert channel (a destination for notifications). From level 3 on.
 
-A channel that is throttled or stopped delays all of its messages, not only the message that failed.
-`commands/alerts.py` calls this module when a delivery attempt is recorded, and when a channel is put or deleted.
+A channel is FAILING while its last attempt has failed, THROTTLED while its receiver asks it to wait (Retry-After), and
+STOPPED once the receiver has rejected it permanently. A throttled or stopped channel delays all of its messages, not
+only the message that failed. `commands/alerts.py` calls this module when a delivery attempt is recorded, and when a
+channel is put (created or replaced) or deleted.
 """
 
 from raftsched.internal.v1.alerting_pb2 import RecordDelivery

@@ -1,9 +1,9 @@
 """Raises and resolves the alerts that follow from a log entry's events: late starts, failures, dead letters and skips.
 
-The machine calls `raise_and_resolve` at the end of each entry. Events arrive as changes of the change feed. Each change
-covers many jobs or executions, so a change that no rule matches costs only a few lookups. A later command of the same
-entry may already have deleted the job, the execution or the profile (the interned job settings) that a change refers
-to, so this module tolerates missing rows.
+The machine calls `raise_and_resolve` at the end of each entry. The events come from the change feed, the log of events
+that clients can watch. There, a Change is one type of event for many jobs or executions. Alert rules are matched once
+per Change, so events that no rule matches cost only a few lookups. A later command of the same entry may already have
+deleted the job, the execution or the profile that a Change refers to, so this module tolerates missing rows.
 """
 
 from collections.abc import Iterator
@@ -48,8 +48,9 @@ _RUN_ENDS = (_SUCCEEDED, event_pb2.EVENT_TYPE_EXECUTION_DEAD_LETTER, event_pb2.E
 _REPLAYED_OR_DISCARDED = (event_pb2.EVENT_TYPE_EXECUTION_REPLAYED, event_pb2.EVENT_TYPE_EXECUTION_DISCARDED)
 _MAY_RESOLVE = frozenset({_LEASED, event_pb2.EVENT_TYPE_JOB_UPDATED, *_JOB_ENDS, *_RUN_ENDS, *_REPLAYED_OR_DISCARDED})
 _FINAL_JOB_STATES = (rows.JOB_FIRED, rows.JOB_COMPLETED)
-# Bounds on the search for an unresolved failure. The search reads more executions than one command can replay or
-# discard, and stops early after MAX_SUCCESSES successes.
+# The most executions that each of the two scans of `_find_unresolved_failure` reads, and the number of successes at
+# which it gives up. A scan must reach past all the dead letters that one command has just replayed or discarded, and
+# past their replays: hence twice that command's limit.
 MAX_EXAMINED = 2 * REPLAY_MAX_EXECUTIONS
 MAX_SUCCESSES = 16
 
@@ -105,7 +106,8 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
 def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
     """Whether any execution of the segment can have started late; a cheap filter before the check of each execution.
 
-    The earliest possible due time is the minimum of the fire time and the scheduled time less the largest early jitter.
+    No execution was due before the earlier of two times: the segment's fire time, and its oldest scheduled time shifted
+    by the most negative jitter offset that its jobs allow.
     """
     profile_keys = filter(context.catalog.has_profile, set(one.profile_keys()))
     early_ms = max((context.catalog.profile(key).early_ms for key in profile_keys), default=0)
@@ -177,9 +179,10 @@ def _resolve_if_cleared(context: ApplyContext, alert: Alert, change: Change, one
 
 
 def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended: rows.ExecutionRow) -> None:
-    """Handles a failure alert after an execution has succeeded, or was replayed, discarded or cancelled.
+    """Updates a dead-letter or repeated-failures alert after a success, a replay, a discard or a cancellation.
 
-    The alert stays open if the job has another unresolved failure, and then refers to that execution.
+    A success resolves the alert, except that a successful replay leaves a dead-letter alert as it is. After the other
+    events, the alert stays open if the job has another unresolved failure, and then refers to that execution.
     """
     if ended.status == ExecutionState.SUCCEEDED and alert.kind == ALERT_KIND_REPEATED_FAILURES:
         lifecycle.resolve(context, alert)
@@ -215,15 +218,17 @@ def _may_have_cleared(
 def _find_unresolved_failure(reads: Reads, alert: Alert, job_row: bytes) -> tuple[int, rows.ExecutionRow] | None:
     """Returns the id and row of a failed execution that keeps the alert open, or None. From level 3 on.
 
-    Searches the job's history backwards, first from the newest execution. A second search starts at the alert's
-    execution, or where the first search stopped if that is older.
+    That is a dead letter that has not been replayed or, for a repeated-failures alert, also an execution that is being
+    retried. The job's history is scanned backwards from its newest execution. That scan is bounded and may not reach
+    the execution that the alert refers to, so a second scan starts there, or where the first stopped if that is older.
     """
     raised_ms, successes = alerts.ms_of(alert.raise_time), 0
     below = keys.MAX_ID
     for newest in (rows.number_at(job_row, rows.JOB_LAST_EXECUTION), alert.execution_id):
         start = min(newest, below)
         for below, execution in job_history.newest_first(reads, keys.pack_id(alert.job_id), start, MAX_EXAMINED):
-            # A failure that is older than a success still counts if it became final after the alert was raised.
+            # A newer success normally shows that the job has recovered. The failure still counts if it became a dead
+            # letter, or its retry is due, after the alert was raised.
             if _is_unresolved(alert, execution) and (not successes or execution.changed_ms >= raised_ms):
                 return below, execution
             successes += job_history.is_fresh_success(execution)

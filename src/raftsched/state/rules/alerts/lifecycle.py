@@ -1,7 +1,8 @@
 """Opens and resolves alerts, and queues their notifications.
 
-An *alarm* is an alert about the cluster, and has no rule. A *breach* is an alert that a rule raises for a job. Each
-transition writes the alert's row, its event and its deliveries in one log entry, so it takes effect exactly once.
+An alert is either about an *alarm*, a condition of the cluster that needs no rule, or about a *breach* of a user's
+alert rule by a job. Opening or resolving an alert writes its row, its event for watching clients, and a *delivery* (a
+message to send) for each of its channels. One log entry writes all three, so the change takes effect exactly once.
 """
 
 from raftsched.model import alerts, levels
@@ -15,15 +16,17 @@ from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 
 
 def raise_alarm(context: ApplyContext, alert: Alert) -> None:
-    """Opens a cluster alarm, unless the same alarm is already open."""
+    """Opens an alert for a cluster alarm, unless one of the same kind is already open for the same node and queue."""
     if alerts.subject_of(alert) not in context.alerts.alarms:
         _open(context, alert)
 
 
 def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert) -> None:
-    """Opens an alert for the job, with the details in `facts`. Does nothing if that alert is open or the rule is muted.
+    """Opens an alert for the job, with the details in `facts`, unless the rule already has an open alert for that job.
 
-    If the rule has reached its limit of alerts, a summary alert without a job is opened instead.
+    The number of alerts that are open or were recently raised is limited (model/alerts.py). At a limit, the rule opens
+    one summary alert without a job instead. While that is open and the limit holds, the rule is *muted*: this call does
+    nothing.
     """
     if job in rule.open or context.alerts.is_muted(rule, context.now_ms):
         return
@@ -93,7 +96,8 @@ def _notify(context: ApplyContext, alert: Alert, event_type: int, message_type: 
 
 
 def enqueue_alert(context: ApplyContext, channel: str, alert: Alert, message_type: str) -> None:
-    # The id is a hash that covers the alert's timestamps, which keeps it unique across clusters and restores.
+    # The message id is a hash of the channel's name and the alert. Alert ids repeat in another cluster or after a
+    # restore from a backup, but the alert's timestamps keep the hash unique.
     message_id = alert_rows.message_id(channel, alert.SerializeToString())
     enqueue(context, AlertDelivery(channel=channel, message_id=message_id, type=message_type, alert=alert))
 
