@@ -37,8 +37,8 @@ _Names = dict[job_names.Name, int]
 def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
     """Parses and validates the command's profiles. Raises InvalidField.
 
-    The returned messages lack the tenant and the concurrency key. They come from a cache, so callers must not modify
-    them.
+    The returned messages come from a cache, so callers must not modify them. Their tenant and concurrency key are
+    cleared, so that profiles that differ only in those fields can share one message.
     """
     valid: list[command_pb2.Profile] = []
     try:
@@ -63,7 +63,8 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     common = _valid_common(profile.SerializeToString())
     if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".tenant")
-    # The key is interned together with the namespace and one separator byte.
+    # The concurrency key is stored as one string with the namespace and a separator byte, and the limit applies to that
+    # string.
     if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
         raise InvalidField("is too long", field=".concurrency_key")
     if bool(key) != bool(profile.concurrency_limit):
@@ -145,10 +146,10 @@ def check_jobs(
     profiles: Profiles,
     replaced: Container[int] = (),
 ) -> _Names:
-    """Validates the jobs, and returns the position of each named job by its (namespace, name).
+    """Validates the jobs, and returns the position in the command of each named job, by its (namespace, name).
 
-    `replaced` has the ids of jobs that the command replaces, whose names may be taken. Raises InvalidField or
-    NameTaken.
+    `replaced` has the ids of the jobs that the command replaces; the new jobs may reuse their names. Raises
+    InvalidField or NameTaken.
     """
     context.catalog.check_capacity(command.profiles, [new.schedule for new in command.schedules])
     ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
@@ -201,16 +202,17 @@ def _check_each(column: Sequence[int], is_valid: Callable[[int], bool], problem:
 
 
 def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
-    """Returns the end of an interval schedule, or MAX_MS.
+    """Returns the end time of an interval schedule, before which a job's first tick must lie, or MAX_MS if it has none.
 
-    A cron schedule needs no check, since its ticks stop at its end.
+    Returns MAX_MS for a cron schedule too: its jobs take their ticks from the tick table, which stops at the schedule's
+    end.
     """
     schedule = command_pb2.Schedule.FromString(new.schedule)
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 
 def current_job_of_name(context: ApplyContext, namespace: str, name: str) -> int | None:
-    """Returns the id of the name's current job, or None if that job is cancelled, finished, replaced or pruned."""
+    """Returns the id of the job with this name; None if it is missing, cancelled, finished, replaced or pruned."""
     current = job_names.current_job(context.writer, namespace, name)
     if current is None or retirement_flags.is_retired(context.writer, current):
         return None

@@ -29,7 +29,7 @@ class JobColumns:
     due_ms: list[int]
     names: list[str]
     payloads: list[bytes]
-    # Packed as in the job's row.
+    # Each job's labels, packed as in the job's row.
     labels: list[bytes]
     # The positions of the one-offs whose due time was given as a delay instead of an absolute time.
     delayed: frozenset[int]
@@ -48,7 +48,7 @@ class JobColumns:
 
 
 def columns(command: command_pb2.CreateJobs) -> JobColumns:
-    """Reads `command.jobs`. Raises InvalidField."""
+    """Returns the jobs of `command.jobs`, which has one message per job. Raises InvalidField."""
     jobs = command.jobs[:]
     return JobColumns(
         [job.profile for job in jobs],
@@ -62,7 +62,10 @@ def columns(command: command_pb2.CreateJobs) -> JobColumns:
 
 
 def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
-    """Reads `command.packed`. Raises InvalidField."""
+    """Returns the jobs of `command.packed`, the compact form of a batch with one list per field.
+
+    Raises InvalidField.
+    """
     packed = command.packed
     count = len(packed.profiles)
     if {len(packed.schedules), len(packed.due_ms), len(packed.names), len(packed.payloads)} != {count}:
@@ -94,7 +97,7 @@ def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: 
         is_for_all = len(numbers) == count and numbers == list(range(count))
         if not 0 < len(texts) == len(numbers) or not (is_for_all or _are_jobs(numbers, count)):
             raise InvalidField("do not give one value to each of their jobs", field="packed.labels")
-        # Many labels have one value for a whole batch.
+        # A label often has the same value for all of its jobs. That value is then encoded only once.
         values = [*map(str.encode, texts[:1] if texts.count(texts[0]) == len(texts) else texts)]
         if len(key) > _LABEL_MAX_BYTES or max(map(len, values)) > _VALUE_MAX_BYTES:
             raise InvalidField("are too long", field="packed.labels")

@@ -32,7 +32,10 @@ class InternedSchedule:
 
 
 def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
-    """Builds a tick table's header row, which has the versions of the calendars and time zones behind its ticks."""
+    """Builds a tick table's header row, with the versions of the calendars and time zones that produced its ticks.
+
+    `is_final` means that the schedule has no ticks beyond those in the table.
+    """
     return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 
