@@ -1,7 +1,8 @@
 """Finds the upstreams that will not run for a tick, so that an instance does not wait for them. From level 3 on.
 
-An instance is a dependent job's occurrence for one tick. A scheduled job is *excluded* from a tick if it has skipped
-that tick. A dependent job is excluded if all of its recurring upstreams are excluded or cancelled.
+An instance is a dependent job's occurrence for one tick. A job with its own schedule is *excluded* from a tick if it
+has skipped that tick. A dependent job is excluded if it has no instance for the tick, and all of its recurring
+upstreams are excluded or cancelled.
 
 An exclusion never creates an instance. For example, if `report` depends on `a` and `b`, and `a` skips 02:00, then `a`
 counts as skipped once `b` finishes 02:00. If `b` skips that tick too, `report` has no instance for it.
@@ -17,9 +18,10 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
 
-# The most skip records read backwards to find a range that covers a tick. Skipped triggers may lie within that range.
+# The most skip records that are read, backwards from a tick, to find a range of skipped ticks that covers it. One read
+# is not enough: a skipped trigger has a separate record, which may sort between the range's start and the tick.
 _MAX_SKIP_ROWS_READ = 10
-# The most transitive upstreams that are searched for an instance.
+# The most transitive upstreams that `is_tick_propagating` searches.
 _MAX_ANCESTORS = 1_000
 
 
@@ -59,10 +61,10 @@ class ExclusionSearch:
         self.jobs_read = 0
 
     def among(self, wait: Wait) -> list[bytes]:
-        """Returns the excluded upstreams of a dependent job.
+        """Returns the excluded upstreams of the dependent job whose rule and upstreams are in `wait`.
 
-        Returns none if a root of the job's graph has backfilled the tick, since the backfill may reach the other roots
-        too.
+        Returns an empty list if a backfill has run the tick in one of the job's roots (transitive upstreams with their
+        own schedule). The other roots may be backfilled next, so the instance keeps waiting for them.
         """
         found = [upstream for upstream in self._recurring(wait) if self._is_excluded(upstream)]
         return found if found and not any(map(self._is_backfilled, self._roots(wait))) else []
@@ -97,10 +99,10 @@ class ExclusionSearch:
         return Wait.unpack(value) if value is not None else None
 
     def _recurring(self, wait: Wait) -> list[bytes]:
-        """Returns the recurring upstreams that may still bring ticks.
+        """Returns the recurring upstreams that may still report an outcome for a tick.
 
-        An UPSTREAM_FAILED job is listed in `wait.gone` but may still have instances, so only cancelled jobs are
-        omitted.
+        `wait.gone` lists the upstreams that get no new ticks. Only the cancelled or deleted ones among them are
+        omitted, because an UPSTREAM_FAILED job may still run the instances that it already has.
         """
         writer, edges = self._context.writer, self._context.tables.edges
         gone = [upstream for upstream in id_columns.split_ids(wait.gone) if is_cancelled(self._context, upstream)]
@@ -147,8 +149,9 @@ class ExclusionSearch:
     def _range_covers(self, job_key: bytes, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
         """Whether the tick belongs to the skipped range that starts at `first_ms`.
 
-        A missed start deadline may have cancelled an execution, and that outcome does create instances. Such a skip is
-        ignored until the downstreams have counted the cancellation.
+        A tick that missed its start deadline may have had an execution, which was cancelled. Downstreams receive that
+        cancellation as a normal outcome, which may create an instance. The tick therefore does not count as excluded
+        until the dependency work queue has delivered the cancellation.
         """
         context, time_ms = self._context, self._instance_ms
         if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(job_key, time_ms):

@@ -1,6 +1,10 @@
 """Reads and writes the rows of a dependent job and its instances, in the `waits` table.
 
 An instance is the job's occurrence for one tick of its upstreams, and is identified by that scheduled time.
+
+kept_instances.py bounds the number of a job's instances by dropping the oldest. For that it keeps two lists of old
+instances per job. ASIDE lists the unstarted instances that are exempt from the bound because they may still run. LATE
+lists instances that count towards the bound, but are older than the point that the dropping has reached.
 """
 
 from dataclasses import dataclass
@@ -81,7 +85,10 @@ def kept_times_ms(
 
 
 def propagate(context: ApplyContext, job: DependentJob, instance_ms: int, ended: Ended, opens_ms: int) -> None:
-    """Queues a notification to the job's downstreams, if it has any, of an outcome that has no execution."""
+    """Queues a notification to the job's downstreams, if it has any, that an instance has ended without an execution.
+
+    `opens_ms` is the time at which the tick fired, or 0 if the notification must not create an instance downstream.
+    """
     if context.writer.get(context.tables.edges, keys.edges_of(job.job_key)) is not None:
         job_id = keys.unpack_id(job.job_key)
         context.graph.add(Work(WorkKind.NOTIFY, job_id, instance_ms, ended=ended, opens_ms=opens_ms))
@@ -94,7 +101,8 @@ def record_skipped(context: ApplyContext, job: DependentJob, instance_ms: int, r
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
     if counts_of(context, job, keys.pack_id(instance_ms)).revived:
-        # A revived instance was skipped once before, and the metrics counted it then.
+        # The instance is *revived*: it was recorded as skipped before, until an upstream's replay succeeded. The
+        # metrics counted the skip then, so only the event is emitted now.
         context.feed.skipped(job.job_key, reason)
     else:
         skipped.announce(context, job.job_key, reason)

@@ -13,8 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftsched.model import levels
-from raftsched.model.dag import Rule, Verdict
-from raftsched.model.dag import evaluate_rule as judge_rule
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import kept_instances, suppression
 from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_tick_propagating
@@ -41,14 +40,16 @@ INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 
-# The steps taken, and the Work.seen_ms at which to resume in the same job. The latter is 0 when the job is done.
+# The steps taken, and the scheduled time of the last instance handled, or 0 if no instances of the downstream remain.
+# The work queue stores that time in Work.seen_ms, and the next call continues after it.
 Progress = tuple[int, int]
 
 
 def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: bool = False) -> Progress:
     """Counts the outcome of the upstream `work.job` in the downstream's instance, and evaluates the rule.
 
-    An outcome that is already counted is ignored. If this call creates the instance, `revived` is its initial flag.
+    An outcome that is already counted is ignored. If this call creates the instance, `revived` says whether to flag it
+    as having been revived; a replaced job's successor inherits the flag that way.
     """
     job = load(context, downstream)
     if job is None:
@@ -61,7 +62,8 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
     opened_ms = work.opens_ms if work.instance else 0
     counts = Instance.unpack(known) if known is not None else Instance(opened_ms=opened_ms, revived=revived)
     if counts.place == Place.ASIDE:
-        # This outcome may remove the last reason for keeping an instance that was set aside.
+        # The instance is old, and kept_instances.py has set it aside only because it may still run. This outcome may
+        # rule that out, so a CLOSE item is queued, which checks whether the instance can be deleted.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(downstream), work.instance))
     outcome_key = downstream + instance + keys.pack_id(work.job)
     value = writer.get(table, outcome_key)
@@ -108,7 +110,7 @@ def _next_times_ms(
 
 
 def _evaluate_next(context: ApplyContext, job: DependentJob, after_ms: int) -> Progress:
-    """Evaluates the next batch of instances after a one-off upstream has finished, since its outcome counts in all."""
+    """Evaluates the next batch of instances after a one-off upstream has finished; its outcome counts in each one."""
     found, seen_ms = _next_times_ms(context, job, after_ms)
     for time_ms in found:
         _evaluate_instance(context, job, time_ms)
@@ -130,7 +132,11 @@ def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
 
 
 def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> Progress:
-    """Counts excluded upstreams in the downstream's instances from `work.instance` to `work.opens_ms`."""
+    """Counts excluded upstreams as skipped in the downstream's instances from `work.instance` to `work.opens_ms`.
+
+    For this kind of work item, both fields are ticks. An upstream is *excluded* from a tick that it will not run,
+    because it skipped the tick or its own upstreams are excluded; see excluded_upstreams.py.
+    """
     job = load(context, downstream)
     if job is None:
         return 1, 0
@@ -141,7 +147,7 @@ def upstream_excluded(context: ApplyContext, downstream: bytes, work: Work) -> P
 
 
 def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
-    """Counts the upstreams that were excluded from the tick before its instance was created.
+    """Counts, in a newly created instance, the upstreams that were excluded from its tick earlier.
 
     Returns the steps taken.
     """
@@ -190,7 +196,8 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
         return steps, seen_ms
     _end_if_none_recurs(context, job)
     if context.level >= levels.LEVEL_3:
-        # The downstream is now excluded from the ticks that only this upstream could have brought.
+        # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
+        # must check all their instances for that exclusion.
         context.graph.add_excluded(downstream, 1, keys.MAX_MS)
     return steps, 0
 
@@ -223,8 +230,8 @@ def _count_as_skipped(
 def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     """Whether the upstream may still report an outcome for this tick.
 
-    That is so if the upstream's instance is unstarted or running, its outcome is still in the work queue, or the tick
-    is propagating towards it.
+    That is so if the upstream's instance is unstarted or running, its outcome is still in the work queue, or one of its
+    transitive upstreams has an instance for the tick.
     """
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
@@ -252,7 +259,8 @@ def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -
         _evaluate_instance(context, job, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
-    # The last recurring upstream may have been cancelled while the job was paused.
+    # A paused job does not become UPSTREAM_FAILED when its last recurring upstream is cancelled. A resume leads here,
+    # so that check is made up for now.
     _end_if_none_recurs(context, job)
     return 1, None
 
@@ -283,7 +291,7 @@ def _evaluate_instance(context: ApplyContext, job: DependentJob, instance_ms: in
 
 
 def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, *counts: Instance) -> None:
-    """Starts, fails or revives the instance according to the rule.
+    """Starts the instance, makes it UNMET or revives it, according to the rule.
 
     `state` is the instance's row. The sum of `counts` gives the upstream outcomes.
     """
@@ -294,7 +302,7 @@ def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
     is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.LEVEL_3
     if state.state == InstanceState.QUEUED or not (is_paused or job.job_row[rows.JOB_STATE] in _WAITS):
         return
-    verdict = judge_rule(
+    verdict = evaluate_rule(
         Rule(job.wait.rule),
         job.wait.total,
         succeeded=sum(part.succeeded for part in counts),
@@ -318,7 +326,11 @@ def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
 
 
 def _is_suppressed(context: ApplyContext, job: DependentJob, counts: Sequence[Instance]) -> bool:
-    """Whether the job is suppressed (see suppression.py) and the verdict involves a failed or skipped upstream."""
+    """Whether to ignore the rule's result, because the job is suppressed and an upstream failed or was skipped.
+
+    A suppressed job is about to be ended together with its upstreams, whose cancellation must not start it; see
+    suppression.py.
+    """
     return any(part.skipped or part.failed for part in counts) and suppression.is_suppressed(context, job.job_key)
 
 
@@ -342,7 +354,7 @@ def _start(context: ApplyContext, job: DependentJob, instance_ms: int, state: In
 def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance, execution: int) -> None:
     """Records the instance as FIRED.
 
-    `execution` is 0 if the occurrence was skipped, which the downstreams then learn.
+    `execution` is 0 if the overlap policy skipped the occurrence. The job's downstreams are then notified of the skip.
     """
     state.state, state.execution = InstanceState.FIRED, execution
     save(context, job, instance_ms, state)
@@ -350,8 +362,8 @@ def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, stat
         return
     propagate(context, job, instance_ms, Ended.SKIPPED, state.opens_ms)
     if context.level >= levels.LEVEL_3:
-        # The instance stays until the downstreams have counted the skip, as evidence that the tick is still
-        # propagating. See excluded_upstreams.py.
+        # The instance is deleted by a CLOSE item, which is queued behind the notification of the skip. Until then, the
+        # instance shows excluded_upstreams.py that an outcome for this tick is still on its way to the downstreams.
         context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.job_key), instance_ms))
     else:
         kept_instances.close_if_complete(context, job, instance_ms, state)

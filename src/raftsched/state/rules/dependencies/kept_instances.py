@@ -2,10 +2,16 @@
 
 An instance (the job's occurrence for one upstream tick) is *closed*, that is deleted, when it is complete. Incomplete
 instances accumulate, for example while an upstream keeps failing. Beyond KEPT_INSTANCES_MAX the oldest are *dropped*,
-and recorded as skipped if they were still open.
+and recorded as skipped if they were still OPEN (waiting for upstreams). The job's Kept row has the count, and
+`passed_ms`, the scheduled time that the dropping has reached.
 
-From level 3 on, an old instance that may still run is *set aside* instead (Place.ASIDE): it stays, but does not count
-towards the bound. A job can have one such instance for every dead letter, so no log entry may iterate over all of a
+From level 3 on, each instance has a Place:
+
+* RECENT: it is newer than `passed_ms`, and counts towards the bound.
+* ASIDE: it was *set aside* instead of dropped, because it may still run. It does not count towards the bound.
+* LATE: it counts towards the bound, but is not newer than `passed_ms`. Such instances are dropped first.
+
+Every dead letter can keep one instance aside, so their number is unbounded, and no log entry may iterate over all of a
 job's instances.
 """
 
@@ -50,9 +56,9 @@ _DROP_CANDIDATES = 64
 def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
     """Counts a new instance towards the bound, dropping old instances if necessary, and returns its Place.
 
-    Returns None if the instance may have existed and been dropped, since creating it again could run its tick twice. An
-    old tick is still accepted if the upstream fired it (`opens_ms`) after the last drop, as in a catch-up, and the job
-    has no execution for it.
+    Returns None if the instance may have existed and been dropped, since creating it again could run its tick twice.
+    That concerns every tick up to the newest dropped one. Such a tick is still accepted if the job has no execution for
+    it, and it fired upstream (at `opens_ms`) only after the last drop, as happens in a catch-up.
     """
     kept = _kept(context, job.job_key)
     if instance_ms <= kept.dropped_until_ms:
@@ -72,9 +78,10 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
 
 
 def _placed_until_ms(context: ApplyContext, job_key: bytes, kept: Kept) -> int:
-    """Returns the time after which all instances are RECENT.
+    """Returns the scheduled time after which all instances are RECENT, which is normally `kept.passed_ms`.
 
-    Levels before 3 advanced `passed_ms` without assigning places. The result is 0 if the oldest instance is from then.
+    Levels 1 and 2 advanced `passed_ms` but left every instance RECENT. If the oldest instance is RECENT, the result is
+    therefore 0.
     """
     oldest = kept_times_ms(context, job_key, 1) if kept.passed_ms else []
     found = context.writer.get_many(context.tables.waits, [job_key + keys.pack_id(time_ms) for time_ms in oldest])
@@ -144,7 +151,7 @@ def release(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
 
 def discarded(context: ApplyContext, job_key: bytes, instance_ms: int) -> None:
-    """Queues a check of the instances that a discarded dead letter has kept, in its job and downstream."""
+    """Queues a check of the instances, here and downstream, that were set aside for a now discarded dead letter."""
     if context.level < levels.LEVEL_3 or not context.graph.has_edges:
         return
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
@@ -211,10 +218,10 @@ def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int
 
 
 def _lacks_an_upstream(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
-    """Whether an upstream was excluded from the tick.
+    """Whether an upstream skipped the instance's tick without running it, so that a backfill may still run it.
 
-    The instance must then stay. Otherwise a backfill of that upstream would create it again, and the job would run
-    twice.
+    The instance must then stay. If it were deleted, the backfill's outcome would create it again, and the job would run
+    the tick twice.
     """
     prefix = job.job_key + keys.pack_id(instance_ms)
     outcomes = [prefix + upstream for upstream in id_columns.split_ids(job.wait.upstreams)]
@@ -261,11 +268,12 @@ def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, s
     """Whether an old instance must be kept because it may still run. From level 3 on.
 
     It may run if it is queued or running, has a dead letter, or lacks an upstream success that a replay may still
-    bring. Only direct upstreams are checked. When such a reason ends, the work queue causes a new check:
+    bring. Only direct upstreams are checked. Each event that can end such a reason adds an item (named here by its
+    WorkKind) to the dependency work queue, which repeats this check:
 
-    * A finished execution adds a NOTIFY for its downstreams, and a CLOSE for the instance that started it.
-    * A discarded dead letter adds a RELEASE and a CLOSE. A dropped upstream instance adds a RELEASE.
-    * A cancelled or deleted upstream adds a GONE.
+    * A finished execution adds a CLOSE for the instance that started it, and a NOTIFY for the downstreams' instances.
+    * A discarded dead letter adds a CLOSE for its instance, and a RELEASE for the downstreams' instances.
+    * A dropped instance adds a RELEASE, and a cancelled or deleted job a GONE, both for the downstreams' instances.
     """
     if state.state == InstanceState.QUEUED:
         return True
@@ -300,7 +308,8 @@ def _may_succeed(context: ApplyContext, job: DependentJob, instance_ms: int, ups
 def _has_unfinished(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> bool:
     """Whether the job has an execution for this tick that is unfinished or can be replayed.
 
-    Checks `execution`, unless it belongs to a predecessor of the job, and the job's replays for the tick.
+    Checks the job's replays for the tick, and `execution`. The latter is ignored if it belongs to another job: an
+    outcome may have been inherited from the job that this one has replaced.
     """
     execution_row = context.executions.get(keys.pack_id(execution))
     if execution_row and execution_row[rows.EXECUTION_JOB] == job_key and not result_readers.is_finished(execution_row):

@@ -65,8 +65,8 @@ def check(
 ) -> Plan | None:
     """Validates the dependencies, and returns their plan, or None if no job has any.
 
-    `removed` maps the ids of deleted one-offs that may serve as upstreams to their remembered execution state. Raises
-    InvalidField, DependencyCycle or JobNotFound.
+    A one-off that `apply` manages may still be named as an upstream after retention has deleted it. `removed` maps the
+    id of each such job to the final state of its execution. Raises InvalidField, DependencyCycle or JobNotFound.
     """
     rules = {}
     of_profile = [profile.dependency_rule for profile in profiles]
@@ -98,7 +98,7 @@ def check(
 
 
 def write(context: ApplyContext, plan: Plan, first: int) -> None:
-    """Writes the edges, each job's Wait row, and the outcomes already known.
+    """Writes the edges, each job's Wait row (its rule and upstreams), and the outcomes of finished upstreams.
 
     `first` is the id of the command's first job.
     """
@@ -137,7 +137,8 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
     for work in met:
         context.graph.add(work)
     for upstream in plan.upstreams.gone:
-        # The upstream's existing downstreams are notified a second time, which is harmless.
+        # A GONE item notifies all downstreams that the upstream will not run again. Those that existed before this
+        # command are notified a second time, which is harmless.
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(upstream)))
 
 

@@ -1,8 +1,9 @@
 """Propagates the successes of many one-offs at once: a fast path that writes the same rows as instances.py.
 
-A one-off downstream has a single instance and no earlier execution, so this is simpler than recurring_successes.py. A
-success with a downstream that needs the reference path is returned to the work queue. The other downstreams of that
-success are then notified twice, but count it only once. From level 2 on.
+Each success arrives as an item of the dependency work queue (work_queue.py). A one-off downstream has a single instance
+and no earlier execution, so this is simpler than recurring_successes.py. If any downstream of a success is not eligible
+for the fast path, the item is returned to the queue, and instances.py notifies all its downstreams. The eligible ones
+are then notified twice, but count the success only once. From level 2 on.
 """
 
 from collections.abc import Sequence
@@ -33,9 +34,9 @@ _BLOCKED_AND_NEVER_RUN = bytes((rows.JOB_BLOCKED,)) + keys.NO_EXECUTION
 
 
 def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Counts the successes in their downstreams, and starts the jobs whose rules are met.
+    """Counts the successes in their downstreams, and starts the jobs whose dependency rules are met.
 
-    Returns the work items that remain, and the number of edges read.
+    Returns the work items that remain for instances.py, and the number of edges (upstream-downstream pairs) read.
     """
     upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)

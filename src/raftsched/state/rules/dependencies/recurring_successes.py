@@ -1,7 +1,9 @@
 """Propagates the successes of many recurring jobs at once: a fast path that writes the same rows as instances.py.
 
-It handles only the common case, in which no upstream has failed and no pause or overlap policy interferes. Other work
-items are returned to the work queue. That can only reorder successes that were reported together. From level 2 on.
+Each success arrives as an item of the dependency work queue (work_queue.py). This module handles only the common case,
+in which no upstream has failed and no pause or overlap policy interferes. It returns the other items to the head of the
+queue, for instances.py. Successes can therefore be counted out of order, but only within a batch that was reported
+together. From level 2 on.
 """
 
 from collections.abc import Iterable, Sequence
@@ -27,7 +29,7 @@ from raftsched.store.jobs.dependency_rows import (
     pack_outcome,
 )
 
-# The most edges that the fast path follows for one upstream, and for one batch.
+# The most edges (upstream-downstream pairs) that the fast path follows for one upstream, and for one batch.
 MAX_FAN_OUT = 32
 MAX_EDGES = 2_000
 
@@ -56,9 +58,9 @@ class _Target:
 
 
 def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Counts the successes in their downstreams, and starts the jobs whose rules are met.
+    """Counts the successes in their downstreams, and starts the jobs whose dependency rules are met.
 
-    Returns the work items that remain, and the number of edges read.
+    Returns the work items that remain for instances.py, and the number of edges read.
     """
     successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
     targets, kept = _eligible_instances(context, successes)
@@ -98,7 +100,7 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
 def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
     """Returns the downstream keys of each upstream, stopping after the upstream that reaches MAX_EDGES in total.
 
-    An upstream with more than MAX_FAN_OUT downstreams gets an empty list, which sends it to the reference path.
+    An upstream with more than MAX_FAN_OUT downstreams gets an empty list, so that the caller leaves it to instances.py.
     """
     cursor = context.writer.cursor(context.tables.edges)
     found, edges = [], 0
@@ -117,14 +119,17 @@ def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[li
 
 
 def starts_freely(profile: Profile) -> bool:
-    """Whether an idle job with these settings can start without overlap tracking or a start deadline."""
+    """Whether these settings have no start deadline, and no overlap policy that must list unfinished executions."""
     return not (profile.tracks_unfinished or profile.start_deadline_ms)
 
 
 def _eligible_instances(
     context: ApplyContext, successes: Sequence[_Success]
 ) -> tuple[dict[bytes, _Target], dict[bytes, Kept]]:
-    """Returns, by job key, the instances fit for the fast path, and the Kept rows of jobs with a new instance."""
+    """Returns the instances that the fast path can handle, by job key.
+
+    Also returns the Kept row (the job's count of stored instances) of each job whose instance does not exist yet.
+    """
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
     leaving = _flagged_upstreams(context, successes)
@@ -154,15 +159,17 @@ def _eligible_instances(
         if bound.count >= kept_instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= bound.dropped_until_ms:
             del targets[job_key]
         elif instances_ms[job_key] <= bound.passed_ms and context.level >= levels.LEVEL_3:
-            # The instance would get Place.LATE, which only the reference path maintains.
+            # The tick is older than the point up to which old instances have been dropped. Such an instance needs an
+            # entry in a list (Place.LATE, see kept_instances.py), which only instances.py writes.
             del targets[job_key]
     return targets, kept
 
 
 def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> set[int]:
-    """Returns the ids of the upstreams that have a retirement flag.
+    """Returns the ids of the upstreams that an `apply` has replaced or pruned, or is about to.
 
-    These need the reference path, because a replaced job's success also counts for its successor.
+    These need instances.py, because a replaced job's success also counts for the downstreams of the job that replaced
+    it.
     """
     if not context.writer.has_rows(context.tables.declared):
         return set()
@@ -171,7 +178,7 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Returns the rows of those jobs that are BLOCKED, idle, and need no overlap tracking or start deadline."""
+    """Returns the rows of those jobs that are BLOCKED, have no unfinished execution, and pass `starts_freely`."""
     found = context.writer.get_many(context.tables.jobs, job_keys)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
     plain = {key for key, profile in profiles.items() if starts_freely(profile)}
@@ -194,10 +201,11 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
 
 @lru_cache(maxsize=1_024)
 def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
-    """Returns how many successes meet the rule of a packed Wait, given its fixed-size head and its length.
+    """Returns how many successes meet a job's dependency rule, or 0 if the fast path cannot handle the job.
 
-    `by_tick` says whether the caller handles recurring jobs. Returns 0 if the job is of the other kind, mixes recurring
-    and one-off upstreams, or has an upstream that is gone.
+    `head` is the fixed-size start of the job's Wait row (its rule and upstreams), and `wait_bytes` is that row's
+    length. `by_tick` is true if the caller handles recurring jobs, and false if one-offs. The result is 0 if the job is
+    of the other kind, mixes recurring and one-off upstreams, or has a recurring upstream that will not run again.
     """
     wait = Wait.unpack(head.ljust(wait_bytes))
     if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):
@@ -208,10 +216,10 @@ def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
 
 
 def _load_counts(context: ApplyContext, targets: dict[bytes, _Target], successes: Sequence[_Success]) -> None:
-    """Loads the existing instance rows into `targets`, and removes the targets that need the reference path.
+    """Loads the existing instance rows into `targets`, and removes the targets that need instances.py.
 
-    Those are instances that are not OPEN and RECENT, have counted a failure or a skip, or have already counted one of
-    these upstreams.
+    Those are instances that no longer wait for upstreams, are old enough to be listed by kept_instances.py, have
+    counted a failure or a skip, or have already counted one of these upstreams.
     """
     writer, table = context.writer, context.tables.waits
     begun: dict[bytes, bytes] = {}
@@ -233,9 +241,9 @@ def _load_counts(context: ApplyContext, targets: dict[bytes, _Target], successes
 
 
 def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
-    """Deletes the complete instances whose executions have succeeded.
+    """Deletes the instances whose executions have succeeded, if every upstream's outcome has been counted in them.
 
-    Returns the remaining items and the rows deleted.
+    Returns the work items that remain for kept_instances.py, and the number of rows deleted.
     """
     writer, table = context.writer, context.tables.waits
     job_keys = [keys.pack_id(work.job) for work in batch]

@@ -24,8 +24,8 @@ from raftsched.store.jobs.dependency_rows import (
     upstreams_of,
 )
 
-# The most rows that one retention step reads while it follows failed upstreams and histories. Beyond this bound a
-# result is assumed to be needed, and stays until a later pass.
+# The most rows that one retention step reads to find out whether failed upstreams can still be replayed. Beyond this
+# bound a result is assumed to be needed, and stays until a later pass.
 _MAX_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
@@ -65,11 +65,12 @@ class ResultReaders:
         self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, bool] = {}
-        # Whether a search ran out of budget. The next step must then check the same execution again.
+        # Whether the step has reached `limit` before it checked all downstreams of an execution. The next step must
+        # then check the same execution again.
         self.is_spent = False
 
     def need(self, execution_key: bytes, execution_row: bytes) -> bool:
-        """Whether a downstream may still read this execution's result. Also true if the search ran out of budget."""
+        """Whether a downstream may still read this execution's result. Also true if a bound stopped the search."""
         if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
             return False
         if execution_key not in self._needed:
@@ -78,7 +79,10 @@ class ResultReaders:
         return self._needed[execution_key]
 
     def _with_successors(self, job_key: bytes) -> Iterator[bytes]:
-        """Yields the job and its chain of successors, whose downstreams also read a replaced job's last results."""
+        """Yields the job, the job that has replaced it, and so on.
+
+        The downstreams of all these may read the job's results.
+        """
         while job_key:
             yield job_key
             job_key = retirement_flags.successor_of(self._context.writer, job_key)
@@ -117,7 +121,7 @@ class ResultReaders:
             yield edge[keys.ID_BYTES :]
 
     def _is_open(self, run: _Run) -> bool:
-        """Whether the run may still make an attempt.
+        """Whether the run is *open*, which means that it may still make an attempt.
 
         A run whose dependency rule is unmet counts as open for as long as one of its unsuccessful upstream runs is
         open.
@@ -158,7 +162,8 @@ class ResultReaders:
             for at in dict.fromkeys((instance, keys.NO_INSTANCE)):
                 value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
                 outcome = Outcome.unpack(value) if value is not None else None
-                # A one-off's success is stored at once, but the instances are re-evaluated in later steps.
+                # A one-off upstream that has just succeeded is included too: its success is stored at once, but the
+                # dependency work queue revives the instances that it had failed only later.
                 if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_end_pending(upstream, at)):
                     yield upstream, at, outcome.execution
 

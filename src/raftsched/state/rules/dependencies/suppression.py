@@ -1,18 +1,19 @@
-"""Keeps a command that ends several jobs from starting any of them, even if it spans many log entries.
+"""Keeps an apply or a bulk action that ends several jobs from starting any of them, even if it spans many log entries.
 
-A cancelled upstream counts as skipped. That can meet the rule of a downstream, such as `all_done`, which the same
-command is about to end. Such a downstream is *suppressed*: only upstream successes start it, and an unmet rule is not
-recorded. From level 3 on.
+A cancelled upstream counts as skipped. That can meet the dependency rule, such as `all_done`, of a downstream that is
+about to be ended too. Such a downstream is *suppressed*: only upstream successes start it, and it is not recorded as
+skipped or UPSTREAM_FAILED if its rule cannot be met. From level 3 on.
 
 * An apply suppresses the downstreams that it will replace or prune, before its first change. If the apply is
-  interrupted, the next apply that lists such a job replaces or releases it.
-* A bulk action goes from the newest job to the oldest, so it reaches downstreams before their upstreams. Ids within a
-  workflow have no such order, so the action suppresses the workflow that it is working on.
+  interrupted, the next apply that lists such a job replaces it or ends its suppression.
+* A bulk action goes from the newest job to the oldest. A downstream is created after its upstreams, so it is reached
+  first. The steps of a workflow are created together, in any order, so the action suppresses the workflow that it is
+  working on.
 * A command line that lists its jobs needs no suppression, because cli/jobs/cancel_order.py ends downstreams first.
 
-Ending an execution can also start the next occurrence in a successor's overlap queue, so successors must end first too.
-They have higher ids, which orders them correctly for bulk actions and command lines. api/apply/stages.py orders the
-prunes of an apply.
+A job's successor (the job that has replaced it) must end first too, because it may have an occurrence in its overlap
+queue that starts as soon as the old job's execution ends. A successor has the higher id, and bulk actions and command
+lines end it first. api/apply/stages.py orders the prunes of an apply.
 """
 
 from raftsched.model import levels

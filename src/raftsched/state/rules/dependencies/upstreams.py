@@ -15,13 +15,13 @@ from raftsched.v1 import worker_pb2
 
 # The most upstreams that are looked up for one lease. More would delay the commands behind it.
 MAX_AT_ONCE = 5_000
-# The size of one upstream in a message to a worker, its name included.
+# The estimated size of one upstream in a message to a worker, its step name included.
 BYTES_EACH = 64
 
 _WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))
 _UNFINISHED = pack_outcome(Ended.NONE, 0)
-# The state reported for each outcome. In _STATES_UNRUN, for upstreams without an execution, a failure means an unmet
-# rule.
+# The state that the worker receives for each outcome. _STATES_UNRUN applies to upstreams that have no execution: such
+# an upstream can have failed only because its own dependency rule could not be met.
 _STATES: dict[int, worker_pb2.UpstreamState] = {
     Ended.NONE: worker_pb2.UPSTREAM_STATE_UNFINISHED,
     Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
@@ -64,7 +64,7 @@ def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[i
                 outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
                 ended, execution = unpack_outcome(outcome)
                 job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
-                # A workflow's step depends only on steps of the same workflow.
+                # A step depends only on steps of its own workflow, so the upstream's name is found in that workflow.
                 name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
                 found.append(Upstream(name.decode() if name else "", job, execution, state))
             listed.append((one.ids[at], found))

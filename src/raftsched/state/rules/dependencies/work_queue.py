@@ -2,8 +2,11 @@
 
 One outcome can affect any number of downstreams, so the command that finishes an execution only appends a Work item to
 the queue. At the end of each log entry, `advance` processes a bounded part of the queue in FIFO order. While items
-remain, the leader proposes Tick commands, whose entries continue the work. WorkKind (store/jobs/dependency_rows.py)
-lists the kinds of items.
+remain, the leader proposes Tick commands (its periodic timer command, unrelated to a schedule's ticks), whose entries
+continue the work.
+
+WorkKind (store/jobs/dependency_rows.py) lists the kinds of items. The commonest are NOTIFY, which reports a job's
+outcome to its downstreams, and CLOSE, which deletes an instance that is no longer needed.
 """
 
 from __future__ import annotations
@@ -44,7 +47,8 @@ from raftsched.v1 import execution_pb2
 
 # The most steps (downstreams notified, or rows deleted) in one entry. More would delay the commands behind it.
 MAX_STEPS = 1_000
-# The most successes in one row of the work queue, and how many of their edges count as one step on the fast paths.
+# BATCH is the most successes in one row of the work queue. The fast paths handle such a row at once, and at less cost
+# per downstream: _EDGES_PER_STEP downstreams count as one step.
 BATCH = 250
 _EDGES_PER_STEP = 2
 
@@ -72,7 +76,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
 
 
 def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
-    """Returns those of the jobs that are recurring and have a successor.
+    """Returns those of the jobs that are recurring and have been replaced by another job, their successor.
 
     Their outcomes count for the successor's downstreams, so they need a notification even without any downstream.
     """
@@ -92,8 +96,8 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
         return
     kinds = list(grouped([not work.instance for work in items], items))
     if context.level >= levels.LEVEL_3:
-        # One-offs go first, because a one-off's successful replay clears a failure that would make a new tick be
-        # skipped.
+        # The successes of one-offs go first. One of them may be a replay that undoes a failure. Until it is counted, a
+        # downstream would skip each new tick because of that failure.
         kinds.sort(key=lambda kind: not kind[0])
     for _, alike in kinds:
         for first in range(0, len(alike), BATCH):
@@ -103,7 +107,7 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
 def _notifications(
     context: ApplyContext, ended: EndedExecutions, edge_kinds: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
-    """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`."""
+    """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`, which says whether each job recurs."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
     for one in ended.groups:
         times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
@@ -113,8 +117,8 @@ def _notifications(
                 instance_ms = times_ms[at] if edge_kinds[job_key] == EDGES_RECURRING else 0
                 opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
                 items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
-    # For a dependent job, `opens_ms` is inherited from its instance, since the execution may have fired much later than
-    # the root's tick.
+    # `opens_ms` is the time at which the tick first fired, in an upstream that has its own schedule. A dependent job's
+    # execution may have fired much later, so its item takes that time from the job's instance.
     own = [(id_columns.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
     known = dict(context.writer.get_many(context.tables.waits, [key for key, _ in own]))
     for key, work in own:
@@ -139,7 +143,7 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
 
 
 def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
-    """Builds CLOSE items for the instances behind these executions, for the recurring jobs in `job_keys`."""
+    """Builds a CLOSE item for each execution's instance, if its job is in `job_keys` and has a recurring upstream."""
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
     waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
     recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
@@ -173,7 +177,8 @@ def removed(context: ApplyContext, job_key: bytes) -> None:
     """Queues the removal of a deleted job's edges and instances."""
     if not context.graph.has_edges:
         return
-    # A COMPLETED job was never cancelled, so its downstreams do not know yet that it is gone.
+    # A job can be deleted without having been cancelled, if it is COMPLETED. Its downstreams then still expect ticks
+    # from it.
     _will_not_run_again(context, job_key)
     context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
 
@@ -213,8 +218,8 @@ def advance(context: ApplyContext, commands: Mapping[int, Callable[[ApplyContext
         else:
             forget = _forget if work.kind == WorkKind.FORGET else _forget_workflow
             left -= forget(context, key, work, left)
-            # The cached flag `has_edges` is refreshed after every step, since commands may run before the removal
-            # finishes.
+            # `has_edges` caches whether the store has any dependency. It must always equal what a restarted node would
+            # read from the store, so it is refreshed after each part of a removal and not only after the last.
             context.graph.refresh_has_edges()
 
 
@@ -262,9 +267,10 @@ def _notify_downstreams(context: ApplyContext, key: bytes, work: Work, limit: in
 
 
 def _forward_to_successor(context: ApplyContext, work: Work) -> None:
-    """Forwards a replaced job's outcome to its successor's downstreams, which have replaced the job's old downstreams.
+    """Forwards a replaced job's outcome to the downstreams of its successor, the job that has replaced it.
 
-    A replaced workflow finishes its runs with its old steps, so the steps of the new workflow are not notified.
+    The old downstreams are replaced together with the job, and the new ones have edges only to the successor. Steps of
+    the successor's workflow are not notified, because a replaced workflow finishes its runs with its old steps.
     """
     successor = retirement_flags.successor_of(context.writer, keys.pack_id(work.job))
     if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
@@ -288,14 +294,15 @@ def _edges_after(context: ApplyContext, upstream: bytes, after_job: int, limit: 
 def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Deletes about `limit` dependency rows of a deleted job, and returns the steps taken.
 
-    The last call ends the item.
+    The call that finds no more rows removes the item from the work queue.
     """
     job_key = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
     value = writer.get(tables.waits, job_key)
     gone = _with_prefix(context, tables.waits, job_key, limit + 2)
     if value is not None and len(gone) > 1:
-        # The job's Wait row is deleted last, because it lists the upstreams whose edges must be deleted too.
+        # The job's Wait row, which lists its upstreams, is deleted last. It is needed to find the edges from those
+        # upstreams.
         gone = [wait_key for wait_key in gone if wait_key != job_key][: max(limit, 1)]
         writer.delete_many(tables.waits, gone)
         return len(gone)

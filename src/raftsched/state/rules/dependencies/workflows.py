@@ -52,7 +52,7 @@ def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
 
 
 def job_removed(context: ApplyContext, job: int) -> int | None:
-    """Counts a deleted job in its workflow, if it has one.
+    """Decrements the number of remaining steps of a deleted job's workflow, if the job was in one.
 
     Returns the workflow's id if no step remains, or else None.
     """
