@@ -1,11 +1,12 @@
 """Reads and writes the due index, which lists waiting jobs and retries by shard and due time.
 
-Each job or retry has a logical key (keys.due). Up to 64 jobs with consecutive ids and the same due time share one
-stored row, which has the first job's key and a count. Firing two million jobs that are due together therefore reads
-only one row per 64 jobs. From level 2 on retries share rows too, if both their job ids and their execution ids are
-consecutive.
+Each job or retry has a logical key (keys.due), and a *kind*: a one-off, a recurring job's tick, or a retry. Up to 64
+jobs with consecutive ids and the same due time share one stored row, which has the first job's key and a count. Firing
+two million jobs that are due together therefore reads only one row per 64 jobs. From level 2 on retries share rows too,
+if both their job ids and their execution ids are consecutive.
 
-Callers work with logical keys only. For example, removing a job from the middle of a shared row splits the row in two.
+Callers work with logical keys, and this module maintains the shared rows. For example, removing a job from the middle
+of a shared row splits the row in two.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from raftsched.store.executions import columns
 from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.id_ranges import consecutive_keys
 
-# The number of rows read per shard in the first round of a merge, and the factor for later rounds. Most shards have few
-# due rows, so the first read is small.
+# The number of rows that are first read from each shard when shards are merged, and the factor by which later reads are
+# larger. Most shards have few due rows, so the first read is small.
 FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
 _SHARD_NUMBER = keys.DUE_SHARD.stop - 1
@@ -102,9 +103,10 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
 
 
 def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
-    """Adds failed executions, each due at its `changed_ms`. Needs level 2.
+    """Adds the retries of failed executions. Needs level 2.
 
-    The segments (runs of executions with consecutive ids) in `failed` must be in id order.
+    Each is due at the `changed_ms` of its row, the end of its backoff. The segments (runs of executions with
+    consecutive ids) in `failed` must be in id order.
     """
     # Each range is [first job id, end job id (exclusive), due time, execution id minus job id].
     ranges: list[list[int]] = []
@@ -149,7 +151,7 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
             continue
         due_key, value = row
         count, start = count_of(value), 0
-        # The index has no other key between a row's first and last.
+        # No other row has a key between this row's first and last, so all wanted keys in that range are handled here.
         end = bisect_right(wanted, _key_at(due_key, count - 1), lo=at)
         context.writer.delete(context.tables.due, due_key)
         for key in wanted[at:end]:

@@ -13,7 +13,8 @@ _NAMED_IN_ERROR = 10
 def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Returns the due key of a waiting job.
 
-    The due time is the scheduled time plus jitter, or the later time that `catch_up_interval` has assigned to the job.
+    The due time is normally the scheduled time plus jitter. A job that catches up on missed ticks with a
+    `catch_up_interval` has a later time stored instead, which spaces those ticks out.
     """
     job = keys.unpack_id(job_key)
     paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))

@@ -1,6 +1,7 @@
 """Reports the lane (the FIFO subqueue of the ready queue) that each due job will enter when it fires.
 
-`dispatch/fire_ahead.py` uses this to fire jobs of lanes that are running dry before the older rows of other lanes.
+Jobs normally fire oldest first. `dispatch/fire_ahead.py` uses this module to fire the jobs of nearly empty lanes out of
+that order, so that they do not wait behind another lane's backlog.
 """
 
 from dataclasses import dataclass
@@ -24,7 +25,7 @@ def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueL
     """Reads up to `limit` keys of one shard, from the key `start` up to the time `until_ms`. Writes nothing."""
     found, following = due.scan(context, start, until_ms, limit)
     job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
-    # A deleted job may have left a retry behind.
+    # A retry can stay in the index after its job was deleted. Such keys are omitted.
     found = list(compress(found, job_rows))
     profiles = [job_row[rows.JOB_PROFILE] for job_row in job_rows if job_row]
     lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}
