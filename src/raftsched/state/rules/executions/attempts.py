@@ -55,8 +55,9 @@ def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, 
     common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
     shared, names = [], rows.pack_text(common.worker) + rows.pack_text(error_class)
     for one in failed:
-        # A segment's attempts can be stored in one shared row. Shared rows are never trimmed to MAX_ATTEMPTS, so only
-        # an execution's first attempts are stored that way.
+        # The attempts of a whole segment can be stored in one shared row. An execution keeps only its newest
+        # MAX_ATTEMPTS records, but a shared row cannot be trimmed for one execution, so only the first MAX_ATTEMPTS
+        # failures are stored that way.
         if isinstance(one, columns.Segment) and is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
             shared.append(one)
             continue

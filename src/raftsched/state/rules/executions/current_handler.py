@@ -28,15 +28,17 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     is_moved = context.level >= levels.LEVEL_2 and (own.handler, own.queue) != (present.handler, present.queue)
     if not is_moved and not is_retyped:
         return own
-    # Appended fields override earlier values. Each is serialized separately, because a single field has the same
-    # encoding in every protobuf version.
+    # In protobuf, a field that is appended overrides the earlier value. All replicas must store the same bytes, so each
+    # field is serialized separately: one field has the same encoding in every protobuf version, but a whole message may
+    # not.
     serialized = (
         context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
         + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
     )
-    # The old profile may lose its last reference. The new profile gets none if the caller rejects the command.
+    # The sweep that deletes unused profiles must run: the old profile may now be unused, and so will the new one be if
+    # the caller rejects the command.
     context.catalog.marks.note_reference_dropped()
     return context.catalog.intern_profile(serialized)
 

@@ -47,7 +47,10 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
 
 
 def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int]) -> list[Group]:
-    """Returns the executions that are leased under the block's token, except groups with a pending cancel request."""
+    """Returns the executions that are leased under the block's token, in groups that are stored together.
+
+    Omits a group if a cancel was requested for any of its executions. Returns nothing if the worker lacked the handler.
+    """
     if HANDLER_MISSING_CLASS in block.error_classes:
         return []
     token = keys.pack_id(block.token)
@@ -96,7 +99,7 @@ def _failed(
 
 
 class _Policy:
-    """Computes the retry times for one FailedBlock, and caches them by profile (the interned job settings)."""
+    """Computes the retry times for one FailedBlock (a worker's report of many failures), and caches them by profile."""
 
     def __init__(self, context: ApplyContext, block: command_pb2.FailedBlock) -> None:
         self._context = context
@@ -117,9 +120,10 @@ class _Policy:
             yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
 
     def packed_retry_fields(self, group: RowGroup, leased_ms: int) -> list[bytes]:
-        """Returns each execution's packed EXECUTION_EXTRA fields, which precede the error text in its new row.
+        """Returns, for each execution, the packed fields that precede the error text in its new row (EXECUTION_EXTRA).
 
-        The item is empty for an execution that gets no retry.
+        They include the time of its retry and that of its first attempt. The item is empty for an execution that gets
+        no retry.
         """
         heads = []
         for execution, row, before in zip(group.ids, group.rows(), group.failure_counts(), strict=True):

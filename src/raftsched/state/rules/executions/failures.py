@@ -122,7 +122,8 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
-    # This is 0 until an attempt has failed or lost its lease, so `max_elapsed` does not limit earlier snoozes.
+    # This time, from which `max_elapsed` counts, is 0 until an attempt has failed or lost its lease. Snoozes before
+    # that are not limited.
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
@@ -159,9 +160,10 @@ def lose(
 ) -> None:
     """Makes the executions of a lost lease PENDING again. The caller has removed their lease block.
 
-    If the worker crashed, `crashed_with` is the number of executions that it had leased, and these become suspects of
-    causing the crash. It is 0 for any other loss. An execution becomes a dead letter if its worker crashed while
-    running it in isolation, or if it has lost MAX_LOST_LEASES leases.
+    If the worker crashed, `crashed_with` is the number of executions that it had leased; it is 0 for any other loss. A
+    crash raises each execution's *suspicion* (model/suspicion.py), so that it later runs with fewer others, and finally
+    alone. An execution becomes a dead letter if its worker crashed while running it alone, or if it has lost
+    MAX_LOST_LEASES leases.
     """
     # The ids of the executions to make ready, by suspicion and then by lane.
     ready: dict[int, dict[bytes, list[int]]] = {}
@@ -206,7 +208,7 @@ def without_late(
 ) -> tuple[list[bytes], list[bytes]]:
     """Returns the keys and rows of those executions, picked for a lease, that may still start.
 
-    Executions past their `max_elapsed` become dead letters.
+    The others become dead letters: more than the job's `max_elapsed` has passed since their first attempt.
     """
     kept_keys, kept = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):

@@ -12,8 +12,8 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
 
-# The most gap rows that one lookup follows; the next lookup continues. Long chains arise when dead letters are replayed
-# from the newest to the oldest.
+# The most gap rows that one lookup follows; the next lookup continues. Long chains arise when old dead letters are
+# deleted from the newest to the oldest, as after replays in that order.
 _HOPS = 1_000
 
 

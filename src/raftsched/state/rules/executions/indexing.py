@@ -1,7 +1,7 @@
 """Migrates the executions that were written at level 1 into the execution index, which searches use.
 
-Each Tick command indexes a bounded part, newest first. The index is divided into sections, which are fixed ranges of
-execution ids.
+The migration runs in the leader's periodic Tick commands, each of which indexes a bounded part, newest first. The index
+is divided into sections, which are fixed ranges of execution ids.
 """
 
 from raftsched.state.context import ApplyContext

@@ -16,9 +16,9 @@ REMEMBERED_MS = 300_000
 
 
 def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
-    """Stops leasing these handlers to the session, and returns whether that worked.
+    """Stops leasing executions of these handlers to the session, and returns whether that worked.
 
-    Returns False if the session has declared its handlers, or would lack more than SESSION_HANDLERS_MAX.
+    Returns False if the session has declared its handlers, or would lack more than SESSION_HANDLERS_MAX handlers.
     """
     before = context.worker_groups.row_of(session)
     handlers = HandlerSet(before.handlers.names.union(names), all_but=True)
@@ -31,6 +31,6 @@ def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
 
 def forget_if_old(context: ApplyContext, session: int) -> None:
     until_ms = context.worker_groups.row_of(session).until_ms
-    # An expiry that is too far in the future was set before a rewind of the clock.
+    # An expiry more than REMEMBERED_MS ahead was set before a rewind of the clock, and counts as reached.
     if until_ms and not 0 < until_ms - context.now_ms <= REMEMBERED_MS:
         context.worker_groups.change(session, None)

@@ -1,8 +1,8 @@
 """Splits lanes by namespace, so that a worker that is restricted to one namespace leases only from it.
 
 A lane is a FIFO subqueue of ready executions, and by default mixes namespaces. The split starts when the first
-restricted worker opens a session, so other clusters pay nothing. Executions that are ready at that time move to their
-new lanes in bounded steps. From level 3 on.
+restricted worker opens a session, so a cluster without such workers avoids the cost of more lanes. Executions that are
+ready at that time move to their new lanes in bounded steps. From level 3 on.
 """
 
 from raftsched.state.context import ApplyContext
@@ -25,7 +25,7 @@ def move_some(context: ApplyContext, limit: int) -> None:
         alike: dict[tuple[bytes, int], list[int]] = {}
         for execution, execution_row in zip(executions, execution_rows, strict=True):
             lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
-            # Ready rows written at level 1 store no time, so the fire time is used.
+            # Level 1 did not store when an execution became ready, so its fire time is used instead.
             since_ms = ready_ms[execution] or rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             alike.setdefault((lane, since_ms), []).append(execution)
         for (lane, since_ms), moved in alike.items():

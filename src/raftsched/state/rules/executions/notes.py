@@ -13,16 +13,18 @@ from raftsched.v1 import worker_pb2
 
 
 def keep_output(context: ApplyContext, execution_key: bytes, execution_row: bytes, token: int, output: str) -> None:
-    """Stores the output of the current attempt or of a recorded earlier attempt, and ignores any other token.
+    """Stores the output of the attempt with this fencing token, if it is the current or a recorded earlier attempt.
 
-    Earlier attempts are accepted because a worker learns of a run timeout only after the cluster has ended the attempt.
+    Earlier attempts are accepted because of run timeouts: the cluster ends such an attempt first, and the worker sends
+    the output only when it has learned of that.
     """
     if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token:
         recorded = shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key))
         if all(attempt.token != token for attempt in recorded):
             return
     context.writer.put(context.tables.outputs, keys.attempt(execution_key, token), output.encode())
-    # One extra output is kept for the successful attempt, which is not among the recorded attempts.
+    # An execution keeps the records of MAX_ATTEMPTS unsuccessful attempts. One more output is kept, for the successful
+    # attempt.
     drop_oldest(context, context.tables.outputs, execution_key, keep=MAX_ATTEMPTS + 1)
 
 
@@ -45,7 +47,10 @@ def keep_progress(
 
 
 def progress_of(context: ApplyContext, executions: Sequence[int]) -> dict[int, ProgressRow]:
-    """Returns the stored progress by execution id. Costs one seek if all the executions are new."""
+    """Returns the stored progress by execution id.
+
+    Costs only one seek if no progress is stored within the range of these ids, which is usual for a first lease.
+    """
     table = context.tables.progress
     if not context.writer.has_rows(table):
         return {}

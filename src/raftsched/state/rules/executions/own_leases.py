@@ -17,12 +17,12 @@ def apply_for_session(
 ) -> Result:
     """Applies the operation, treating any report about another session's lease as stale.
 
-    Such a report gets the current command's token, which belongs to no lease.
+    For that, the report's fencing token is overwritten with `context.token`, a new number that no lease has.
     """
     has_lease = cache(lambda token: context.writer.get(context.tables.leases, keys.lease(session, token)) is not None)
     for report in _reports(operation):
-        # A duplicate report refers to a lease that has ended. Only in that case are the executions read, to find out
-        # which session had the lease.
+        # If the session has no such lease, the report is either about another session's lease, or a harmless duplicate
+        # about a lease that has ended. The executions' rows say which session leased them last.
         if not has_lease(report.token):
             found = context.executions.get_many(_execution_keys(report))
             if any(rows.ExecutionRow.unpack(execution_row).session != session for _, execution_row in found):

@@ -39,7 +39,7 @@ def retyped(context: ApplyContext, profile_key: bytes, content_type: str) -> byt
 
 
 def _interned(context: ApplyContext, serialized: bytes) -> bytes:
-    # The new profile stays unreferenced if the occurrence is skipped, so the garbage-collecting sweep must run.
+    # No row refers to the new profile if the occurrence is skipped, so the sweep that deletes unused profiles must run.
     context.catalog.marks.note_reference_dropped()
     return keys.pack_small_id(context.catalog.intern_profile(serialized).id)
 

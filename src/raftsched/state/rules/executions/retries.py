@@ -27,7 +27,8 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
     context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])
     lanes: dict[bytes, list[int]] = {}
-    # The digests of level 1 depend on the order of the lanes.
+    # The executions are visited in the caller's order. That determines the order in which lanes are written, which must
+    # be the same as in the release of level 1, or the replicas' digests would differ.
     for one in sorted(waiting, key=lambda one: places[one.ids[0]]):
         first, *others = profiles = context.catalog.by_id(groups.profile_ids(one.heads))
         if not others:

@@ -1,7 +1,8 @@
 """Clamps the start and end times that a worker reports, so that its clock skew does not enter the stored history.
 
-From level 2 on, a recorded attempt lies between the time of its lease and the time of its report. If it does not, start
-and end are shifted together, which preserves the duration that the worker measured.
+From level 2 on, a recorded attempt lies between the time of its lease and the time of its report. If the reported times
+do not, start and end are shifted together. That preserves the duration that the worker measured, unless it is longer
+than that whole period.
 """
 
 import struct
@@ -14,7 +15,8 @@ from raftsched.store import id_columns, rows
 _RUN = struct.Struct(">QQ")
 # The number of attempts that `_distinct` compares in one operation.
 _STRETCH = 64
-# A report later than this may span a jump of the clock. Smaller clock errors never cause a rewind.
+# A report that arrives more than this after its attempt ended may mean that the replicated clock jumped ahead in
+# between. Smaller jumps do not matter, because they never cause a rewind.
 _LATE_REPORT_MS = 30_000
 
 
@@ -36,10 +38,12 @@ def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
-    """Returns the row with the attempt shifted to end now, if it is reported very late.
+    """Returns the execution's row with its attempt shifted to end now, if `is_reported_late`.
 
-    The attempt's record is unchanged. The clock may have jumped ahead between the attempt and the start of its backoff.
-    A later rewind uses the row's end time to decide whether the backoff was computed by the wrong clock.
+    Call before a backoff begins. The backoff is computed from the current time, and the clock may have wrongly jumped
+    ahead since the attempt ended. A later rewind uses the row's end time to decide whether a backoff was computed while
+    the clock was ahead, so that time must be from the same clock. The separate record of the attempt keeps the original
+    times.
     """
     ended_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
     if not is_reported_late(context, ended_ms):

@@ -1,8 +1,10 @@
 """Finds the unfinished executions of a job, and maintains the `unfinished` table that lists them for some jobs.
 
-A job is *tracked* in that table if its overlap policy needs a count at every occurrence (Profile.tracks_unfinished), or
-temporarily while it is in `context.tracked`. An untracked job with the policy SKIP can have only its newest execution
-unfinished. For any other untracked job, the history is searched.
+A job is *tracked* in that table if its overlap policy must count or find them at every occurrence
+(Profile.tracks_unfinished). A job is also tracked temporarily, in `context.tracked`, while it has unfinished executions
+that its policy does not expect, as after a replay or a change of policy. An untracked job with the overlap policy SKIP
+can have only its newest execution unfinished. For any other untracked job, the history (the linked list of its
+executions) is searched.
 """
 
 from raftsched.model import levels, limits
@@ -22,19 +24,19 @@ Execution = tuple[bytes, bytes]
 
 
 def in_flight(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
-    """Returns the job's unfinished executions, and whether there may be more beyond the search limit.
+    """Returns the job's unfinished executions, and whether there may be more beyond MAX_EXECUTIONS.
 
-    From level 3 on the oldest comes first; before that, the newest. A cancel ends the executions in this order, and the
-    overlap policies of downstream jobs need to see the oldest tick first.
+    From level 3 on the oldest comes first; before that, the newest. The order matters to a cancel: each cancelled
+    execution may start a downstream job, whose overlap policy must get the ticks in ascending order.
     """
     found, has_more = _newest_first(context, job_key, job_row)
     return found[::-1] if context.level >= levels.LEVEL_3 else found, has_more
 
 
 def _newest_first(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
-    """Works like `in_flight`.
+    """Works like `in_flight`, but always returns the newest execution first.
 
-    Searches the history only if the job allows unlimited overlap, or did before an update.
+    Searches the history only if the job allows unlimited overlap, or `require_history_search` was called for it.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
@@ -70,8 +72,8 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
             break
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
-            # Retention has deleted this execution. All older executions are finished, and only dead letters remain of
-            # them.
+            # Retention has deleted this execution, so the search can end: all older executions are finished, and
+            # retention has kept only the dead letters among them.
             return found, False
         if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
             found.append((execution_key, execution_row))
