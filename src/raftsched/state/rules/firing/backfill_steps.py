@@ -1,7 +1,8 @@
-"""Advances a backfill by one step each time the Tick command reaches its deadline.
+"""Advances a backfill, which runs a job's past ticks on request, by one step each time its timer expires.
 
-A backfill has two phases. The first searches the job's history, and excludes the ticks that already have an execution.
-The second fires the remaining ticks one at a time, `interval_ms` apart.
+The timer is a row of the `deadlines` table, which the leader's periodic Tick command processes. A backfill has two
+phases. The first searches the job's history, and excludes the ticks that already have an execution. The second fires
+the remaining ticks one at a time, `interval_ms` apart.
 """
 
 from dataclasses import replace
@@ -21,7 +22,7 @@ from raftsched.v1 import backfill_pb2, execution_pb2
 
 # The number of executions that one search step reads.
 SEARCH_AT_ONCE = 1_000
-# The shortest interval at which a blocked backfill checks whether it can continue.
+# The shortest interval at which a backfill that must wait (see `_must_wait`) checks whether it can continue.
 WAIT_MS = 1_000
 _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
@@ -45,14 +46,16 @@ def step(context: ApplyContext, deadline: bytes) -> None:
 def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
     """Reads part of the job's history, newest first, and excludes the ticks that have an execution.
 
-    The search ends at executions that fired before the backfill's start, allowing for the largest early jitter.
+    The search ends at the first execution that fired more than JITTER_MAX_MS before the start of the backfill's range.
+    Jitter cannot fire a tick earlier than that, so no older execution belongs to the range.
     """
     ran: set[int] = set()
     execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
     for _ in range(SEARCH_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution))
         if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
-            # Retention has deleted the older executions, so every tick that was due by then is assumed to have run.
+            # Retention has deleted the older executions. No tick may run twice, so every tick that was due when the
+            # oldest remaining execution fired is assumed to have run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
             passed += exclude_ticks_until(context, number, searched_ms + early_ms)
             execution = 0
@@ -66,7 +69,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
         )
         if not execution:
             break
-    # These reads cost as much as writes, so they count against the command's row budget.
+    # These reads cost as much as writes, so they count against the limit on one command's work; see row_budget.py.
     context.writer.written_rows += len(ran)
     passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
@@ -99,8 +102,8 @@ def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: by
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether the backfill must not fire now.
 
-    It waits while the job is paused, and while the overlap policy of the job or of its successor would skip or queue
-    the occurrence, or cancel another execution for it.
+    It waits while the job is paused. It also waits while the overlap policy of the job, or of the job that has replaced
+    it, would skip or queue the occurrence, or cancel another execution for it.
     """
     jobs = [(job_key, job_row), *predecessor_runs.current_successors(context, job_key)]
     return _is_paused(context, job_key, job_row) or any(overlap.would_interfere(context, *one) for one in jobs)
@@ -109,8 +112,8 @@ def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether the job is paused.
 
-    A COMPLETED job also counts as paused while its successor or its workflow is, even if that pause began before the
-    job completed.
+    A COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused, even if that
+    pause began before the job completed.
     """
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:

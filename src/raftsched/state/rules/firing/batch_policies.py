@@ -1,7 +1,7 @@
-"""Admits jobs with a start deadline or an overlap limit to the batch path, if these policies have nothing to decide.
+"""Lets jobs with a start deadline or an overlap limit fire in a batch, if these policies have nothing to decide.
 
-Such a job can fire in a batch if it is on time and has no unfinished or queued occurrence. Otherwise it takes the
-reference path, fire_singly.py. From level 3 on.
+The batch path (fire_batch.py) applies no policy. Such a job can take it if its start deadline has not passed, and it
+has no unfinished or queued occurrence. Otherwise fire_singly.py fires it. From level 3 on.
 """
 
 from raftsched.state.context import ApplyContext
@@ -41,7 +41,10 @@ def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick
 
 
 def track_new_executions(context: ApplyContext, batch: Batch) -> None:
-    """Sets up overlap tracking and start deadlines for the new executions of the jobs from `select_batchable`."""
+    """Lists the new executions of the jobs from `select_batchable` as unfinished, and sets their start deadlines.
+
+    Each is done only if the job's settings require it.
+    """
     for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
         if job_key in batch.followed:
             (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]

@@ -46,7 +46,10 @@ class DueJobs:
         return len(self.keys)
 
     def by(self, labels: Sequence[L]) -> Iterable[tuple[L, "DueJobs"]]:
-        """Groups the jobs by label, in order of first appearance. A list with a single label applies to all jobs."""
+        """Groups the jobs by `labels`, which has any hashable value for each job, in order of first appearance.
+
+        A list with a single value applies to all jobs.
+        """
         if labels.count(labels[0]) == len(labels):
             return ((labels[0], self),)
         numbers = range(len(labels))
@@ -83,7 +86,7 @@ class Batch:
 
     # The id that the next new execution gets.
     next_execution: int
-    # The state of all new executions.
+    # The packed fields that all new executions have in common, such as their fire time and their status.
     new_state: bytes
     executions: list[Group] = field(default_factory=list)
     job_keys: list[bytes] = field(default_factory=list)
@@ -96,7 +99,8 @@ class Batch:
     lanes: list[bytes] = field(default_factory=list)
     # The jobs to pass to fire_singly.py after the batch is written, as (due key prefix, job key, job row).
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
-    # The jobs whose new executions need a start deadline or overlap tracking: job key -> (profile, scheduled time).
+    # The jobs whose new executions need a start deadline, or an entry in the table of unfinished executions: job key ->
+    # (profile, scheduled time).
     followed: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
     _parts: list[_Part] = field(default_factory=list)
 
@@ -124,7 +128,10 @@ class Batch:
         return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
     def finish(self, context: ApplyContext) -> None:
-        """Assigns ids to all added executions, in an order that suits the way they will be leased."""
+        """Assigns ids to all added executions.
+
+        Those that will be leased together get consecutive ids (fire_order.py).
+        """
         if not self._parts:
             return
         lanes = _joined([part.jobs.lanes for part in self._parts])
@@ -138,7 +145,8 @@ class Batch:
         parts, self._parts = self._parts, []
         first, count = self.next_execution, len(lanes)
         job_keys, heads = _joined([part.jobs.keys for part in parts]), _joined([part.heads for part in parts])
-        # Job rows are written in their original order, because consecutive keys need no B-tree search.
+        # Job rows are written in the order in which they were added, not in that of the new ids. Their keys are then
+        # mostly consecutive, which saves B-tree searches.
         self.job_keys += job_keys
         if order == range(count):
             executions = column_of(first, count)

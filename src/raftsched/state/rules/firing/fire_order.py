@@ -20,7 +20,11 @@ _tenant_queue_of = itemgetter(slice(lane_keys.TENANT_QUEUE_BYTES))
 
 
 def is_predictable(lanes: Collection[bytes]) -> bool:
-    """Whether these distinct lanes have a predictable lease order: they are few, or share no tenant queue."""
+    """Whether the order in which these distinct lanes will be leased can be predicted.
+
+    That is so if they are few, or each is the only lane of its tenant queue, so that only the round-robin between
+    tenants matters.
+    """
     return len(lanes) <= FEW_LANES or len(set(map(_tenant_queue_of, lanes))) == len(lanes)
 
 
@@ -33,8 +37,8 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     """Returns the jobs' positions in the predicted lease order, given the lane of each job.
 
     Tenants are served round-robin, so an execution with n others ahead of it in its lane is leased in round n. If ids
-    follow the rounds, a lease of any size takes one contiguous run from each region. A wrong prediction costs time but
-    does not affect correctness.
+    follow the rounds, a lease of any size takes one range of consecutive ids from each region (see `_regions`). A wrong
+    prediction costs time but does not affect correctness.
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
@@ -55,10 +59,10 @@ def _label_by_label(labels: Sequence[bytes]) -> list[int]:
 
 
 def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """Groups sorted lanes into regions: lanes that are served at the same rate. The lane to be served next comes first.
+    """Groups sorted lanes into regions: lanes that are served at the same rate.
 
-    The lanes of a region share queue, priority and handler. A lane whose tenant has a weight or a limit forms a
-    separate region.
+    The lanes of a region share queue, priority and handler, and start with the lane that the round-robin will serve
+    next. A lane whose tenant has a weight or a limit forms a separate region.
     """
     if apart := {lane for lane in lanes if lane[lane_keys.LANE_TENANT] in context.limits.tenants}:
         yield from ([lane] for lane in lanes if lane in apart)

@@ -32,7 +32,8 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
     Stops when the budget is spent, but always fires at least one job.
     """
     fired = 0
-    # Jobs of one schedule share a timetable, which caches the search for the start of a long catch-up.
+    # Jobs of one schedule share a Timetable, the object that looks up its ticks. It caches the search for the start of
+    # a long catch-up.
     timetables: dict[bytes, Timetable] = {}
     for job_key in job_keys:
         if fired and budget.is_spent:
@@ -54,8 +55,8 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.has_passed(context, profile, scheduled_for_ms, _OF_SCHEDULE):
-        # A one-off has only this occurrence, so it runs even while a triggered execution is unfinished. The batch path
-        # does the same.
+        # The overlap policy is ignored: a one-off has only this occurrence, so it runs even while a triggered execution
+        # is unfinished. The batch path does the same.
         overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
         return
     # A one-off's state derives from its execution, so even a skipped one-off gets an execution, which is cancelled at
@@ -135,7 +136,10 @@ def _start(
 def _wait_for_ticks(
     context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
 ) -> None:
-    """Makes the job wait for its tick table to be extended, positioned just before its first unhandled tick."""
+    """Makes the job wait until the leader has extended its tick table.
+
+    The job's scheduled time is set just before its first unhandled tick, so that it continues with that tick.
+    """
     fire_ms = plan.fire_ms
     if fire_ms is None:
         after_ms = plan.latest_ms - 1 if timetable.holds(plan.latest_ms) else plan.latest_ms
@@ -157,7 +161,8 @@ def _schedule_next_tick(
 ) -> None:
     """Returns the job to the due index for its first tick after `last_ms`.
 
-    If the job is behind and has a `catch_up_interval`, it becomes due only after that interval.
+    If that tick is already due, `last_ms` was missed too, and the job has a `catch_up_interval`, it becomes due only
+    after that interval.
     """
     next_ms = timetable.after(last_ms)
     if next_ms is None:

@@ -10,7 +10,8 @@ from raftsched.state.rules.firing import fire_singly
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
-# The most occurrences of one job that one command fires. The command reads up to twice as many executions.
+# The most occurrences of one job that one call of `fire` fires. It then reads at most twice that many of the job's
+# newest executions: those that it has created, and as many again that a Fire command may have created before.
 AT_ONCE = 100
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
@@ -18,8 +19,8 @@ _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 def fire(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution: int) -> list[int]:
     """Fires the job's occurrences that are due by `due_ms`, and returns the ids of their executions, newest first.
 
-    The result also includes such executions that a Fire command has already created, if their ids exceed
-    `after_execution`.
+    `after_execution` is the newest execution that existed when the bulk action began. Occurrences that were overdue
+    then may have been fired by a Fire command since, so the result also includes their executions.
     """
     fired_before = context.state.executions
     job_row = context.writer.get(context.tables.jobs, job_key)
