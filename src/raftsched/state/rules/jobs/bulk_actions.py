@@ -59,9 +59,13 @@ def running(view: View) -> list[int]:
 
 
 def rank(action: bulk_pb2.BulkAction, item: int) -> int:
-    """Returns the position of the id `item` in the action's order, from 1 to `newest_id`.
+    """Returns the position of `item`, a job id or an execution id, in the action's order.
 
-    The function is its own inverse. Replays take the oldest item first, to preserve the original order. Other actions
-    take the newest first, so that a downstream job is cancelled before the cancellation of its upstream could start it.
+    Positions run from 1 to `action.newest_id`, the highest id that existed when the action began. Given a position, the
+    function returns the id.
+
+    Replays take the oldest item first, to preserve the original order. Other actions take the newest first. A
+    downstream job is newer than its upstream, so it is cancelled before the cancellation of its upstream could start
+    it.
     """
     return item if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS else action.newest_id + 1 - item

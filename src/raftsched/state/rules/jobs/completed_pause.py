@@ -1,8 +1,8 @@
 """Stores the pause of a COMPLETED job as a flag, because the job's state cannot also be PAUSED. From level 3 on.
 
-A job whose schedule has ended may still have queued occurrences or a running backfill, and the flag stops both. The
-flag is cleared by a resume, or when no such work remains. A job that is created COMPLETED to replace a paused job gets
-the flag too, so that it is still paused if it later gets a new schedule.
+A job whose schedule has ended may still have occurrences in its overlap queue or a running backfill, and the flag stops
+both. The flag is cleared by a resume, or when no such work remains. If `apply` replaces a paused job with one whose
+schedule has already ended, the new job gets the flag too, so that it is still paused if it later gets a new schedule.
 """
 
 from raftsched.model import levels

@@ -1,8 +1,9 @@
 """Writes declarations, and removes them together with their resources.
 
-A declaration is the record that `apply` and the `ensure_*` calls keep for a named job, workflow, calendar or limit. It
-stores the owning application and the id of the current job or workflow. The declaration of a one-off that has run is
-*remembered* after retention deletes the job; otherwise the next deployment would create and run the job again.
+A declaration is the record that `apply` and the SDK's `ensure_*` calls keep for a resource: a named job, workflow,
+calendar or limit. It stores the id of the current job or workflow, and the *owner*, if any: the application whose
+deployments manage the resource. The declaration of a one-off that has run is *remembered* after retention deletes the
+job; otherwise the next deployment would create and run the job again.
 """
 
 from collections.abc import Mapping
@@ -15,7 +16,8 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
-# The most remembered one-offs without an owning application. Those with an owner stay until the owner prunes them.
+# The most remembered one-offs without an owner. Those with an owner stay until it prunes them, by a deployment that no
+# longer lists them.
 REMEMBERED_MAX = 1_000_000
 
 
@@ -46,16 +48,20 @@ def forget(context: ApplyContext, key: bytes, resource_id: int | None = None) ->
 
 
 def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Removes the job's declaration and its entry among retired steps. Call before the job is deleted or renamed."""
+    """Removes the job's declaration, and its entry from `index_retired_steps`.
+
+    Call before the job is deleted or renamed.
+    """
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
         _unindex_step(context, job_key, job_row)
 
 
 def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, retiring_key: bytes) -> None:
-    """Indexes the steps of a replaced or pruned workflow by their job names.
+    """Indexes the steps of a replaced or pruned workflow by their job names, for those steps that have one.
 
-    The index lets a later job with such a name find the step, even if that job belongs to another workflow or to none.
+    A later job that takes such a name must not overlap with the step's remaining executions. The index lets it find the
+    step, even if the later job belongs to another workflow or to none.
     """
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
     for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
@@ -100,7 +106,10 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
 
 
 def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
-    """Removes or remembers a workflow's declaration, and removes its name. Call when its last job has been deleted."""
+    """Removes or remembers a workflow's declaration, and removes the row that maps the workflow's id to its name.
+
+    Call when its last job has been deleted.
+    """
     if (declared := of_workflow(context, workflow)) is not None:
         _keep_if_has_run(context, declared)
     if (named := get_declaration(context.writer, declared_keys.workflow_name(workflow))) is not None:

@@ -1,7 +1,7 @@
-"""Stores workflow operations, and schedules them in the dependency work queue.
+"""Stores workflow operations, and schedules them in the dependency work queue (dependencies/work_queue.py).
 
-A workflow operation applies one action, such as a pause, to each step of a workflow over several log
-entries. Its row records its position. commands/workflow_operations.py runs it. The retirement of a replaced or pruned
+A workflow operation applies one action, such as a pause, to each step of a workflow over several log entries. Its row
+records the step that it has reached. commands/workflow_operations.py runs it. The retirement of a replaced or pruned
 job is such an operation too; see rules/replacement/.
 """
 
@@ -12,7 +12,10 @@ from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def begin(context: ApplyContext, action: command_pb2.WorkflowAction, first: int, count: int, note: str = "") -> None:
-    """Starts an operation on the `count` jobs from the id `first` on, identified by the current command's token."""
+    """Starts an operation on the `count` jobs from the id `first` on.
+
+    The operation is identified by `first` and by `context.token`, a number unique to the current command.
+    """
     start(
         context, command_pb2.WorkflowOperation(action=action, first=first, count=count, note=note, token=context.token)
     )
@@ -21,7 +24,7 @@ def begin(context: ApplyContext, action: command_pb2.WorkflowAction, first: int,
 def start(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
     """Stores and queues the operation, unless it exists.
 
-    Unlike `begin`, this works outside a command, which has no token.
+    Unlike `begin`, this does not read `context.token`, so work that runs after an entry's commands can call it.
     """
     if context.writer.get(context.tables.declared, key_of(operation)) is None:
         save(context, operation)
@@ -46,7 +49,7 @@ def save(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> Non
 
 
 def wake_retirement(context: ApplyContext, job_key: bytes) -> None:
-    """Resumes the retirement that is suspended on this job, if there is one, so that it checks the job again.
+    """Resumes the retirement that waits for this job's work, if there is one, so that it checks the job again.
 
     Call whenever the job's pending work may have ended: the job is paused, resumed, cancelled or no longer suppressed,
     a backfill ends, or an occurrence leaves its overlap queue.
