@@ -117,9 +117,9 @@ def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> N
 
 
 def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
-    """Counts reports that arrived under a stale fencing token.
+    """Counts reports that arrived under a stale fencing token, by namespace.
 
-    Deleted executions count under the namespace label OTHER.
+    The namespace of a deleted execution is unknown, so its reports count under the catch-all label value OTHER.
     """
     if context.is_own and (wanted := sorted(set(execution_ids))):
         found = context.executions.find(columns.ranges(wanted))

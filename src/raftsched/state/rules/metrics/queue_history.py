@@ -1,8 +1,8 @@
 """Stores each queue's throughput and latency over time, in fixed time steps. From level 3 on.
 
 Successes and failures are exact: every node counts them identically, with one write per queue and log entry. Measuring
-waits and durations costs work per execution, so only the node that proposed a command does it. That node replicates its
-measurements with the RecordTimings command.
+how long executions waited and ran costs work per execution, so only the node that proposed the lease or the worker's
+report does it. That node later replicates its measurements with the RecordTimings command.
 """
 
 from raftsched.state.context import ApplyContext

@@ -1,8 +1,9 @@
 """Maintains the stored counts behind the metrics: paused jobs and dead letters per namespace, and watched jobs.
 
-A *watched* job has opted into per-job metrics with a label. Its row stores the time of its last success, and the
-scheduled time for which a success is awaited. The counts exist from level 2 on; rows from level 1 are counted by a
-migration in bounded steps.
+A *watched* job has opted into per-job metrics with the label `raftsched/metrics=true`. Its row in the `stored_counts`
+table has the time of its last success, and its *awaited time*: the scheduled time for which the next success is
+expected. The counts exist from level 2 on; jobs and dead letters from level 1 are counted by a migration in bounded
+steps.
 """
 
 from collections import Counter
@@ -31,7 +32,10 @@ PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
 
 
 def apply_changes(context: ApplyContext) -> None:
-    """Updates the counts from the entry's events. Call at the end of an entry, before the change feed is flushed."""
+    """Updates the counts from the events that the log entry has produced.
+
+    Call at the end of an entry, before `context.feed.append` stores the events and clears them from memory.
+    """
     for change in context.feed.changes:
         match change.type:
             case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
@@ -107,7 +111,11 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def is_migrating(context: ApplyContext) -> bool:
-    """Whether rows from level 1 remain to be counted. The migration's two cursors sort last in the table."""
+    """Whether jobs or dead letters from level 1 remain to be counted.
+
+    The migration stores its two positions under the table's highest keys, so any row from the first of them on means
+    that it is unfinished.
+    """
     return context.writer.cursor(context.tables.stored_counts).set_range(JOBS_LEFT)
 
 
