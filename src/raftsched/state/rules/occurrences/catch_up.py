@@ -1,10 +1,11 @@
 """Applies the catch-up policy: chooses which of a job's due ticks run after a pause, an outage or overload.
 
 An occurrence is *missed* if it fires more than a second after it was due. Under any policy a job catches up on at most
-its latest 10,000 ticks, which bounds the work however long the job was stopped.
+its latest 10,000 ticks, which bounds the work however long the job was stopped. fire_singly.py executes the Plan.
 
-Cron ticks come from the schedule's tick table, a replicated list of precomputed ticks that is trimmed as time passes.
-Ticks have consecutive numbers, so trimmed ticks can still be counted. fire_singly.py executes the Plan.
+Cron ticks come from the schedule's tick table, a replicated list of precomputed ticks whose past ticks are trimmed.
+Ticks have consecutive *numbers*, and a job saves the number of its next tick when it is paused. The ticks that it
+missed can therefore be counted even after they were trimmed.
 """
 
 from dataclasses import dataclass
@@ -26,7 +27,8 @@ class Plan:
     # The number of ticks to skip, starting at the tick that the job waits for, and the time of the last of them.
     passed: int
     passed_last_ms: int
-    # The saved number of the tick that the job waits for, if the tick table has trimmed that tick; otherwise None.
+    # The number of the tick that the job waits for, as saved at its pause, if the tick table has trimmed that tick;
+    # otherwise None.
     number: int | None
     # The tick that runs; None if no due tick does.
     fire_ms: int | None
@@ -47,8 +49,9 @@ def plan(
     fire_ms: int | None = tick_ms if missed < kept else timetable.back(latest_ms, kept - 1)
     forgotten = timetable.forgotten_after(tick_ms, number) if fire_ms == tick_ms and number is not None else 0
     if forgotten:
-        # The table has trimmed the ticks that follow this one. Firing this tick would lose their count, so it is
-        # skipped with them.
+        # The table has trimmed the ticks that follow `tick_ms`. They can be counted only from the saved number of
+        # `tick_ms`, which the job would leave behind by firing it. That tick is therefore skipped with them, as one
+        # range.
         fire_ms = timetable.after(tick_ms)
         if fire_ms is not None and fire_ms > until_ms:
             # The next known tick is not due yet, because of the job's jitter. The job waits for it.
@@ -64,7 +67,8 @@ def plan(
         # following ticks once the table is extended.
         passed, passed_last_ms = missed, before_ms
         if missed > 1 and before_ms == tick_ms:
-            # The table has trimmed all ticks in between, so the range ends one second before the latest tick.
+            # The table has trimmed all ticks between the job's tick and the latest, so their times are unknown. Cron
+            # ticks are whole seconds, so the skipped range is taken to end one second before the latest tick.
             passed_last_ms = latest_ms - SECOND_MS
     elif fire_ms is None:
         passed, passed_last_ms = missed + 1, latest_ms
@@ -75,8 +79,8 @@ def plan(
             omitted = timetable.forgotten_after(tick_ms, number)
         passed = before + 1 + omitted
         if omitted:
-            # The times of omitted ticks are unknown. Cron ticks are whole seconds, so the last is at least a second
-            # earlier.
+            # The table lacks the ticks just before `fire_ms`, so their times are unknown. Cron ticks are whole seconds,
+            # so the skipped range is taken to end one second before `fire_ms`.
             passed_last_ms = fire_ms - SECOND_MS
     return Plan(passed, passed_last_ms, number, fire_ms, latest_ms, is_cut_off)
 
@@ -103,7 +107,10 @@ def needs_old_ticks(context: ApplyContext, schedule: int) -> bool:
 
 
 def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Releases the job's claim on past ticks. Call when the job waits for a future tick, or leaves its schedule."""
+    """Undoes `keep_ticks`, and deletes the job's saved tick number.
+
+    Call when the job waits for a future tick, or leaves its schedule.
+    """
     context.writer.delete(context.tables.meta, meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
@@ -115,7 +122,10 @@ def _max_ticks_to_run(profile: Profile) -> int:
 
 
 def _oldest_ms(profile: Profile, until_ms: int) -> int:
-    """Returns the oldest tick time inside the job's catch-up window, or 0 if it has no window."""
+    """Returns the oldest tick time inside the job's `catch_up_window`, or 0 if it has no window.
+
+    The catch-up policy NONE has a default window of one minute.
+    """
     window_ms = profile.message.catch_up_window_ms
     if not window_ms and profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE:
         window_ms = CATCH_UP_NONE_WINDOW_MS
@@ -133,7 +143,8 @@ def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms
         return False
     paused_ms, resumed_ms = keys.unpack_pair(pause[: rows.PAUSE.size])
     due_ms = profile.due_ms(keys.unpack_id(job_key), tick_ms)
-    # The batch path fires an on-time tick without reading the pause, and both paths must agree.
+    # A tick that was due during the pause but is still on time does not count. The batch path of firing runs such a
+    # tick without checking for a pause, and both paths must give the same result.
     is_on_time = context.level >= levels.LEVEL_3 and not is_missed(due_ms, context.now_ms)
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 

@@ -1,4 +1,7 @@
-"""Completes a recurring job when its schedule has run out or it has reached `max_runs`. This frees its name."""
+"""Completes a recurring job when its schedule has run out or it has reached `max_runs`.
+
+A new job may then take its name.
+"""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import catch_up

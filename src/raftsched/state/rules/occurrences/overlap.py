@@ -1,8 +1,9 @@
-"""Applies the overlap policy: starts, queues or skips an occurrence while the job has unfinished executions.
+"""Applies the overlap policy, which says what an occurrence does while its job has unfinished executions.
 
-Under the policy REPLACE, the occurrence cancels those executions instead. The executions of a job's retiring
-predecessors count too (predecessor_runs.py). A replay ignores the policy because a person asked for it, but counts as
-unfinished for later occurrences.
+Under SKIP the occurrence is skipped, and under QUEUE it waits in the overlap queue. Under ALLOW it starts, up to an
+optional limit. Under REPLACE it cancels those executions and starts. The executions of a job's predecessors (retiring
+jobs that it has replaced) count too; see predecessor_runs.py. A replay ignores the policy because a person asked for
+it, but counts as unfinished for later occurrences.
 """
 
 from dataclasses import dataclass
@@ -22,11 +23,11 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
-# The most unfinished executions that one occurrence cancels under REPLACE. Only replays and triggers that ignored the
-# policy can exceed this, and the next occurrence cancels the rest.
+# The most unfinished executions that one occurrence cancels under REPLACE. A job can have more only through replays and
+# triggers that ignored the policy. The next occurrence then cancels the rest.
 REPLACE_AT_ONCE = 1_000
-# The causes of scheduled executions. Executions of other causes are indexed by scheduled time, because their times need
-# not ascend with their ids.
+# The causes of executions that the job's schedule has fired. Such executions have ascending scheduled times in the
+# job's history. Those of other causes do not, so they get an index entry by scheduled time.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SKIP = job_pb2.OVERLAP_POLICY_SKIP
 _ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
@@ -60,7 +61,8 @@ def start(
     """Starts, queues or skips an occurrence according to the job's overlap policy. `job_row` must be current.
 
     `cause` is a value of raftsched.v1.ExecutionCause, or 0 for a scheduled tick. `profile` (a profile key) and
-    `payload` override the job's settings and payload for this occurrence. The job's overlap policy applies in any case.
+    `payload` override the job's settings and payload for this occurrence, but the overlap policy is always taken from
+    the job. With `ignore_overlap`, the occurrence starts whatever the policy says.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if profile is not None:
@@ -161,10 +163,10 @@ def _notify_instance(
 
 
 def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
-    """Rebuilds the tracking of the job's unfinished executions for its new overlap policy.
+    """Rebuilds the list of the job's unfinished executions (executions/unfinished.py) for its new overlap policy.
 
-    Call when the job gets another profile. `before` and `job_row` are its old and new rows. The overlap queue is
-    skipped unless the new policy is QUEUE.
+    Call when the job gets another profile. `before` and `job_row` are its old and new rows. Unless the new policy is
+    QUEUE, the queued occurrences are recorded as skipped.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
@@ -193,7 +195,10 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    """Stops tracking the finished executions, and starts the next queued occurrence of each job that is now idle."""
+    """Removes the executions from their jobs' lists of unfinished executions.
+
+    If a job has none left, starts its next queued occurrence.
+    """
     if not unfinished.any_tracked(context):
         return
     profile, tracked = context.catalog.profile, context.tracked
@@ -215,7 +220,8 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a new occurrence must be queued behind unfinished executions or queued occurrences.
 
-    A job's pause also stops its predecessors' queues. Those resume first, so a paused job queues behind them too.
+    Pausing a job also stops its predecessors' overlap queues, and these run first after the resume. An occurrence of a
+    paused job therefore waits behind them too, even if nothing is running.
     """
     earlier = (
         predecessor_runs.linked_predecessors(context, job_key) if job_row[rows.JOB_STATE] == rows.JOB_PAUSED else []
@@ -271,7 +277,8 @@ def _spawn(
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
             unfinished.track(context, job_key)
     elif was_unfinished:
-        # Two executions are now unfinished, so checking only the newest is no longer enough.
+        # The policy SKIP normally checks only the job's newest execution. This occurrence ignored the policy, so two
+        # executions are now unfinished, and both must be listed.
         unfinished.track(context, job_key)
         unfinished.add(context, job_key, before)
         unfinished.add(context, job_key, execution_key)

@@ -43,7 +43,7 @@ def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[byt
 def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:
     """Whether the job has queued occurrences that may be waiting for something other than the job's executions.
 
-    That is the case for a job with a linked predecessor, and for a paused COMPLETED job.
+    They may wait for a linked predecessor's executions or, if the job is COMPLETED and was paused, for a resume.
     """
     may_wait = job_key in context.successors or completed_pause.is_paused(context, job_key)
     return may_wait and overlap_queue.length_reaches(context, job_key, 1)

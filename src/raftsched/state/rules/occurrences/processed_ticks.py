@@ -32,8 +32,8 @@ def processed_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) ->
     if is_awaiting_ticks or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
     until_ms = max(now_ms, last_processed_ms(context, job_key, job_row))
-    # Cron ticks before the job's next tick are processed. That is not true of an interval, whose first tick is
-    # arbitrary.
+    # A cron job has processed every tick before its next one. An interval job may not have: its first tick can be set
+    # to any future time, and no ticks exist before that.
     before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
     return max(until_ms, before_ms or 0)
 
@@ -67,7 +67,8 @@ def last_processed_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     cursor = context.writer.cursor(context.tables.skipped)
     end_ms = keys.MAX_ID
     if context.now_ms < context.rewind.from_ms:
-        # The clock was rewound. Later skip ranges were recorded while it was ahead, and are ignored.
+        # The clock was rewound, and has not yet reached the time that it showed before. Skips of ticks that cannot be
+        # due yet were recorded while it was ahead, and are ignored.
         end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
     found_later = cursor.set_range(job_key + keys.pack_id(end_ms))
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:

@@ -1,8 +1,9 @@
 """Remembers the ticks that fired while the replicated clock was wrongly ahead, so that they do not run twice.
 
 When the clock is rewound, each such tick gets a flag, and firing passes over flagged ticks when their real time comes.
-The flag outlives the tick's execution. That execution is out of order in the job's history, so it is indexed by
-scheduled time, like a trigger's.
+The flag stays even if retention deletes the tick's execution. After the rewind, newer executions of the job have
+earlier scheduled times, so that execution cannot be found by its place in the history. It gets an index entry by
+scheduled time instead.
 """
 
 from itertools import islice, takewhile
@@ -19,7 +20,8 @@ KEPT_MS = 30 * DAY_MS
 def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: bytes | None) -> None:
     """Flags a tick as having fired. `execution_key` is None while the tick waits in the overlap queue.
 
-    Also widens the range in `context.rewind`, which the rewind's repair pass (commands/rewind/) stores.
+    Also widens the time range in `context.rewind` that covers all flagged ticks, and that spares other ticks a lookup.
+    The sweep that repairs times after a rewind (commands/rewind/) stores that range.
     """
     rewind = context.rewind
     rewind.ran_from_ms = min(rewind.ran_from_ms or tick_ms, tick_ms)

@@ -1,7 +1,7 @@
 """Records the occurrences that did not run, each with its reason.
 
 Consecutive ticks that were skipped for the same reason are stored as one range. A skip is also reported to the change
-feed, the metrics and the job's downstreams.
+feed (the log of events that clients can watch), the metrics and the job's downstreams.
 """
 
 from raftsched.model import levels
@@ -34,8 +34,8 @@ def record(
     if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
-        # If the tick table lacks the range's last time, that time may belong to an earlier schedule. Ticks may have run
-        # in between, so the ranges are not merged.
+        # The previous range is extended only if it ends at a tick that is still in the tick table. Any other end time
+        # may be a trigger's or belong to an earlier schedule, and ticks may have run since.
         is_next = (
             timetable.may_tick_at(last_before_ms)
             and timetable.holds(last_before_ms)
@@ -85,7 +85,7 @@ def record_between(
 ) -> None:
     """Records the job's ticks after `after_ms` and up to `until_ms` as skipped.
 
-    Covers only ticks from the job's scheduled time on, and only those that the tick table contains.
+    Omits ticks before the scheduled time in the job's row, and cron ticks that the tick table does not contain.
     """
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     first_ms = timetable.first_from(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), after_ms + 1)
@@ -107,8 +107,8 @@ def record_passed(
 ) -> None:
     """Records the ticks that catch-up has skipped: as PAUSED if due during the job's last pause, otherwise as CATCH_UP.
 
-    `number` is the first tick's number, needed if the tick table has trimmed that tick. `jitter_ms` is the job's offset
-    from a tick to its due time, and may be negative.
+    `number` is the first tick's sequence number in the schedule. It is needed to count the ticks if the tick table no
+    longer has that tick. `jitter_ms` is the job's offset from a tick to its due time, and may be negative.
     """
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
     paused_ms, resumed_ms = (
@@ -128,7 +128,8 @@ def record_passed(
         latest_ms, _, missed = timetable.latest(first_ms, until_ms, number=number)
         following_ms = timetable.after(latest_ms)
         if following_ms is not None and _is_gap(timetable, first_ms, number, latest_ms, following_ms):
-            # The times of the trimmed ticks are unknown, so this whole part gets the reason of the next part.
+            # The boundary between this part and the next lies among ticks that the tick table no longer has. The parts
+            # cannot be counted separately, so this whole part gets the reason of the next.
             continue
         record(context, timetable, job_key, reason, first_ms, latest_ms, missed + 1)
         count -= missed + 1
@@ -138,9 +139,10 @@ def record_passed(
 
 
 def _is_gap(timetable: Timetable, first_ms: int, number: int | None, latest_ms: int, following_ms: int) -> bool:
-    """Whether the tick table lacks ticks between `latest_ms` and `following_ms`.
+    """Whether the tick table lacks ticks between `latest_ms` and `following_ms`, judging by their sequence numbers.
 
-    If `latest_ms` is the trimmed tick `first_ms`, its number is taken from `number`.
+    `number` is the sequence number of the tick `first_ms`. It is used if `latest_ms` is that tick, and the table no
+    longer has it.
     """
     latest = timetable.number(latest_ms)
     if latest is None and latest_ms == first_ms:

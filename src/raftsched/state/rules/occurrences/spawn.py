@@ -50,7 +50,8 @@ def spawn(
     rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
     context.executions.put(execution_key, head + unleased + _PENDING + rest)
     if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
-        # The tick was queued while the clock was ahead, and the clock has been rewound since.
+        # The tick entered the overlap queue while the clock was ahead, and the clock has been rewound since.
+        # ran_ahead.py has flagged the tick as fired, and must now index its execution.
         ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
     context.writer.put(context.tables.jobs, job_key, job_row)

@@ -27,7 +27,10 @@ def has_passed(context: ApplyContext, settings: Profile, scheduled_for_ms: int, 
 
 
 def watch(context: ApplyContext, settings: Profile, execution_key: bytes, scheduled_for_ms: int, cause: int) -> None:
-    """Sets a timer, so that the Tick command calls `on_deadline` for the execution at its start deadline."""
+    """Sets a timer for the execution's start deadline, if it has one.
+
+    The leader's periodic Tick command then calls `on_deadline`.
+    """
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
         key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
@@ -37,7 +40,7 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
 def watch_again(context: ApplyContext, released: Sequence[Segment]) -> None:
     """Sets the timers again for executions that a worker released unstarted.
 
-    A timer may have fired during the lease.
+    A timer that expired while its execution was leased has been deleted without effect.
     """
     if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(released))):
         for execution_key, execution_row in [item for one in released for item in one.items()]:
@@ -107,7 +110,8 @@ def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    # Sequence numbers are reused, so this may be a later occurrence whose deadline has not passed.
+    # The timer identifies its occurrence by the sequence number in the overlap queue. These numbers are reused, so this
+    # may be a later occurrence whose deadline has not passed.
     if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, job_key, place)
         record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
