@@ -1,8 +1,9 @@
 """Replaces and prunes the jobs and workflows that `apply` manages by name. docs/replacing-jobs.md is the user's view.
 
-Some changes, such as new dependencies, cannot be made in place. The Ensure command then creates a *successor* that
-takes the name, and *retires* the *predecessor*. A *prune* retires a job that is no longer listed, without a successor.
-A retiring job finishes the work that it has begun, and is then cancelled. These are the rules of level 3.
+An apply makes each of its changes with an Ensure command. Some changes, such as new dependencies, cannot be made in
+place. Ensure then creates a *successor* that takes the name, and *retires* the *predecessor*. A *prune* retires a job
+that the apply no longer lists, without a successor. A retiring job finishes the work that it has begun, and is then
+cancelled. These are the rules of level 3.
 
 The capitals are the values of a job's retirement flag, which is stored separately from the job's state:
 
@@ -25,8 +26,8 @@ The capitals are the values of a job's retirement flag, which is stored separate
                                                  v
                         the job is CANCELLED; the flag stays until the job is deleted
 
-A one-off that has fired is not cancelled, but keeps the state of its execution. If it was pruned and is listed again,
-it loses its flag and does not run again.
+A one-off that has fired is not cancelled, but keeps the state of its execution. If it was pruned and a later apply
+lists it again, it loses its flag and does not run again.
 
 Invariants:
 

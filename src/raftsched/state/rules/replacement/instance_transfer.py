@@ -19,8 +19,8 @@ from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
 
-# The most upstream outcomes that one successor inherits from instances. The same bound applies to the past executions
-# of new upstreams, and to their skips.
+# The most upstream outcomes that one successor inherits from the old job's instances. The same bound applies to the
+# executions, and separately to the skips, that it receives from replaced upstreams' successors.
 _MAX_NOTIFICATIONS = 2_000
 _SKIPPED = Outcome(Ended.SKIPPED, 0)
 
@@ -37,9 +37,10 @@ def has_unstarted(context: ApplyContext, job_key: bytes) -> bool:
 def transfer_instances(context: ApplyContext, job_key: bytes, successor: bytes, newest_job: bytes) -> None:
     """Notifies the successor of the upstream outcomes in the job's unstarted instances.
 
-    The successor is also notified of what the upstreams' successors have finished since the apply began. These are the
-    upstreams with keys above `newest_job`, the newest job at the time when the apply suppressed this job. `newest_job`
-    is empty if the job was not suppressed.
+    The same apply may have replaced some upstreams earlier, and their successors may have finished ticks since. The old
+    job has no edges to those, so the successor is notified of these outcomes too. `newest_job` identifies such
+    upstreams: it is the highest job key that existed when the apply suppressed this job, so every job that the apply
+    has created has a higher key. It is empty if the job was not suppressed.
 
     If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
     may already have finished those ticks, so the successor would wait forever.
@@ -75,9 +76,10 @@ def _transfer_unstarted(
 ) -> None:
     """Notifies the successor of the outcomes in each unstarted instance.
 
-    Instances beyond the limit are recorded as skipped. `old_upstream_of` maps each recurring upstream of the successor
-    to the job's corresponding upstream. It is empty if one of them has no counterpart. `missed` has the outcomes that
-    the caller will deliver afterwards.
+    `old_upstream_of` maps each recurring upstream of the successor to the job's corresponding upstream. It is empty if
+    one of them has no counterpart, and all instances are then recorded as skipped. So are the instances beyond
+    _MAX_NOTIFICATIONS outcomes. `missed` has the outcomes of upstreams' successors, which the caller will deliver
+    afterwards.
     """
 
     @cache
@@ -96,8 +98,8 @@ def _transfer_unstarted(
             value = context.writer.get(context.tables.waits, job_key + keys.pack_id(time_ms) + before)
             outcome = Outcome.unpack(value) if value else None
             if upstream != before and outcome in (None, _SKIPPED, Outcome(Ended.EXCLUDED, 0)):
-                # A replaced upstream without a real outcome counts as skipped, unless it or its successor may still run
-                # the tick. In that case the instance waits.
+                # The upstream was replaced, and has no execution for this tick. It counts as skipped, unless it or its
+                # successor may still run the tick. In that case the instance waits.
                 outcome = None if pending_of(upstream).has(time_ms) else outcome or _SKIPPED
             if outcome:
                 job = keys.unpack_id(upstream)

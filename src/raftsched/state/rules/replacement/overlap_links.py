@@ -1,7 +1,8 @@
 """Links a successor to its retiring predecessors, so that its overlap policy counts their executions. From level 3 on.
 
-A link is stored in both directions, and lasts until the retirement cancels the predecessor. `context.successors` caches
-which jobs have a link. occurrences/predecessor_runs.py reads the links.
+The successor is the job that an `apply` has created to replace the predecessors, which are finishing their work. A link
+is stored in both directions, and lasts until the retirement cancels the predecessor. `context.successors` caches which
+jobs have a link. occurrences/predecessor_runs.py reads the links.
 """
 
 from collections.abc import Iterable

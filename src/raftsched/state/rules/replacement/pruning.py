@@ -1,10 +1,11 @@
-"""Prunes a job or workflow: retires it without a successor. From level 3 on.
+"""Prunes a job or workflow that a deployment no longer lists: retires it without a successor. From level 3 on.
 
 Its schedule ends, and its backfills, its queued occurrences and the executions that no worker has begun are cancelled.
 Executions that have begun continue, and a workflow completes the runs that have begun. retirement.py then cancels the
 jobs.
 
-A *root* is a job without upstreams.
+A *root* is a job without upstreams. A *predecessor* is an earlier job or workflow of the same name, which its
+*successor* has replaced.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -35,15 +36,16 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         retirement.start_retirement(context, declared, drops_unbegun=_prune_jobs(context, declared, jobs))
         if not is_single:
             context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
-    # Newest first, because ending a predecessor's execution would start the next occurrence in its successor's queue.
+    # Newest first: a successor's overlap queue must be emptied before its predecessor's execution is cancelled, or that
+    # cancellation would start the next queued occurrence.
     for first in reversed(earlier):
         predecessor = command_pb2.Declaration(
             kind=declared.kind, namespace=declared.namespace, name=declared.name, id=first
         )
         predecessor.count = 1 if is_single else workflow_size(context.writer, first) or 0
         jobs = retirement.jobs_in_range(context, first, predecessor.count)
-        # The earlier retirement of a one-off workflow would keep waiting for its unstarted executions, so a second
-        # retirement is started that ignores them.
+        # The retirement that began when this one-off workflow was replaced would keep waiting for its unstarted
+        # executions. A second retirement is therefore started, which ignores them.
         if _prune_jobs(context, predecessor, jobs) and not any(map(retirement.is_recurring, jobs.values())):
             retirement.start_retirement(context, predecessor, drops_unbegun=True)
 
@@ -51,8 +53,8 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
 def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
     """Prunes the jobs of one job or workflow declaration.
 
-    Returns true for a workflow in which no run that has begun needs an unstarted execution of a root. The retirement
-    then need not wait for such executions.
+    Returns whether the retirement need not wait for the roots' unstarted executions. That is true only for a workflow
+    in which none of them belongs to a run that has begun.
     """
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
@@ -73,7 +75,8 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
             schedule_end.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             retirement.stop_one_off(context, declared, job_key, job_row)
-    # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled.
+    # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled. The
+    # run then counts as begun.
     has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)
     return not (has_others or has_later)
 
@@ -107,7 +110,7 @@ def _unstarted_runs(
 
 
 def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[bytes]:
-    """Yields the rows of the job's executions, newest first, until a scheduled execution is older than `since_ms`."""
+    """Yields the rows of the job's executions, newest first, until one is for a schedule tick before `since_ms`."""
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(unfinished.MAX_EXECUTIONS):
         if (execution_row := context.executions.get(execution_key)) is None:
@@ -120,7 +123,7 @@ def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[b
 
 
 def _cancel_unstarted(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Cancels the job's unstarted executions. If it has some and no others, cancels the job too.
+    """Cancels the job's unstarted executions. If it has some, and no other unfinished execution, cancels the job too.
 
     Returns whether the job was cancelled.
     """

@@ -1,10 +1,11 @@
-"""Replaces a job or workflow with its newly created successor. From level 3 on.
+"""Replaces a job or workflow (the *predecessor*) with the *successor* that an `apply` has just created.
 
-The predecessor's schedule ends at once. Its missed ticks, its unstarted instances and, if it is paused, its overlap
-queue move to the successor where possible, and are otherwise recorded as skipped. Its executions, its backfills and an
-unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
+From level 3 on. The predecessor's schedule ends at once. Its missed ticks, its unstarted instances and, if it is
+paused, its overlap queue move to the successor where possible, and are otherwise recorded as skipped. Its executions,
+its backfills and an unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
 
-A single job is treated as a workflow of one step. A *root* is a job without upstreams.
+A single job is treated as a workflow of one step, and a step's successor is the new step with the same step name. A
+*root* is a job without upstreams.
 """
 
 from collections.abc import Mapping, Sequence
@@ -61,8 +62,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         if retirement_flags.is_retired(context.writer, job_key):
             continue
         successor = successor_of.get(job_key)
-        # A job outside the workflow can depend on a step only through the step's job name, so an unnamed step needs no
-        # link to its successor.
+        # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow. These can
+        # refer to a step only by its optional job name, so a step without one needs no link.
         needs_link = is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
         retired.set_flag(context, job_key, retirement_flags.REPLACED, successor if successor and needs_link else b"")
         if not retirement.is_recurring(job_row):
@@ -82,7 +83,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     ]
     for name, job_key in successors.items() if earlier else ():
         overlap_links.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
-        # The job name may have belonged to a step with a different step name, which the link above misses.
+        # The links above match steps by step name. The new job's optional job name may have belonged to a step with
+        # another step name, which must be linked too.
         if job_name := rows.job_name(_row(context, job_key)):
             overlap_links.link_by_name(context, declared.namespace, job_name, job_key)
     for job_key, job_row in jobs.items() if is_single else ():
@@ -94,8 +96,9 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
 def align_ended_schedules(context: ApplyContext, ended: Sequence[EndedSchedule]) -> int:
     """Returns the time after which the new roots start, or 0 if no schedule has ended.
 
-    All new roots start after the same time, so that they run the same ticks. If one old root has run a tick early
-    because of jitter, the other old roots' occurrences of that tick are therefore recorded as skipped.
+    All new roots must run the same ticks, so they start after the latest tick that any old root has processed. That
+    tick may be in the future, if jitter fired it early. The old roots that have not run it never will, so it is
+    recorded as skipped for them.
     """
     # If every old root has transferred its missed ticks, the new roots that received none start from now.
     processed_ms = max((one.processed_ms for one in ended), default=0) or (context.now_ms if ended else 0)
@@ -119,10 +122,10 @@ def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration,
 def _may_keep_pace(
     context: ApplyContext, jobs: Mapping[bytes, bytes], successor_of: Mapping[bytes, bytes | None]
 ) -> bool:
-    """Whether the successors can continue a paced catch-up (`catch_up_interval`).
+    """Whether the successors can continue a paced catch-up, in which missed ticks fire one per `catch_up_interval`.
 
-    The missed ticks then need not fire now. All roots must be paced and at the same tick, and each must have a
-    successor with the same ticks.
+    Otherwise the predecessors fire their missed ticks now. All old roots must be in such a catch-up and at the same
+    tick, and each must have a successor with the same ticks.
     """
     roots = {job_key: job_row for job_key, job_row in jobs.items() if retirement.is_recurring(job_row)}
     return len({job_row[rows.JOB_SCHEDULED_FOR] for job_row in roots.values()}) == 1 and all(
@@ -136,7 +139,7 @@ def _may_keep_pace(
 def _end_recurring(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], *, keeps_pace: bool
 ) -> EndedSchedule:
-    """Completes a recurring predecessor. Unless `keeps_pace` is set, first fires its due ticks.
+    """Completes a recurring predecessor. First fires its due ticks, unless `keeps_pace` (see `_may_keep_pace`) is set.
 
     Missed ticks that remain go to those `takers` (new roots) that have the same schedule. If there is none, the ticks
     are recorded as skipped.
@@ -156,7 +159,7 @@ def _end_recurring(
 def _transfer_queue(
     context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes], successor: bytes | None
 ) -> None:
-    """Moves a paused predecessor's overlap queue to the paused `takers` (new roots) that have the policy QUEUE.
+    """Moves a paused predecessor's overlap queue to the paused `takers` (new roots) with the overlap policy QUEUE.
 
     The predecessor is never resumed, so occurrences that no taker accepts are recorded as skipped.
     """
@@ -165,8 +168,8 @@ def _transfer_queue(
         settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
         if settings.overlap != job_pb2.OVERLAP_POLICY_QUEUE or taker_row[rows.JOB_STATE] != rows.JOB_PAUSED:
             continue
-        # A trigger with a payload goes only to the same step's successor. Its profile is kept just for the payload's
-        # content type.
+        # A trigger with its own payload goes only to the same step's successor, and keeps its profile, which has the
+        # payload's content type. All other occurrences use the new job's settings.
         for one in (one for one in waiting if one.payload is None or taker == successor):
             profile = one.profile if one.payload is not None else None
             if profile is not None:

@@ -13,7 +13,10 @@ from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
 def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: bytes = b"") -> None:
-    """Sets the job's flag to `value`. If a successor's key is given, links the two jobs in both directions."""
+    """Sets the job's flag to `value`.
+
+    If the key of a successor (the job that replaces it) is given, links the two jobs in both directions.
+    """
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
@@ -43,7 +46,10 @@ def refuse_new_work(context: ApplyContext, job_key: bytes) -> None:
 
 
 def clear_flag(context: ApplyContext, job: int) -> None:
-    """Clears the flag of a job that stays after all: a suppressed downstream, or a pruned one-off that has fired."""
+    """Clears the flag of a job that a later apply lists again, and that therefore stays.
+
+    That is either a suppressed downstream, or a pruned one-off that has fired and must not be created and run again.
+    """
     job_key = keys.pack_id(job)
     if flag := retirement_flags.flag_of(context.writer, job_key):
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT))

@@ -1,12 +1,15 @@
 """Waits until replaced or pruned jobs have finished their work, and then has them cancelled.
 
-A retirement is a workflow operation with the action DRAIN (see commands/workflow_operations.py); a single job is
-treated as a workflow of one step. It makes passes over its jobs. At a job that still has work, it *suspends*: it leaves
-the dependency work queue, and is queued again when that work ends.
+A retirement is a *workflow operation*: an action, here RETIRE, that commands/workflow_operations.py applies to each
+step of a workflow, in bounded parts from the dependency work queue. A single job is treated as a workflow of one step.
+The retirement makes passes over its jobs. At a job that still has work, it *suspends*: it leaves the work queue, and is
+queued again when that work ends.
 
 While the retirement is suspended, a finished step may start another step that the pass has already visited. Therefore
 only a pass that never had to wait proves that all jobs are idle. The operation's action then changes to CANCEL, for a
 final pass.
+
+A replaced job's *successor* is the job that has taken its name. A *root* is a job without upstreams.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -26,11 +29,13 @@ from raftsched.store.jobs.declarations import operation_actions, queued_dependen
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.v1 import apply_pb2, execution_pb2
 
-# The most items of the work queue that a retirement scans. If there are more, it requeues itself behind them.
+# The most items of the work queue that `end_pass` scans for work that concerns the retiring jobs. If there are more,
+# the retirement is queued again behind them.
 _MAX_WORK_SCANNED = 1_000
-# Reading this many items of the work queue counts as one step of work.
+# Reading this many items counts as one step of the work queue's budget for a log entry.
 _READS_PER_STEP = 4
-# The states in which a job may have instances to start. That includes a job whose upstreams are all cancelled.
+# The states in which a dependent job may have instances to start. A job is UPSTREAM_FAILED once all its recurring
+# upstreams are cancelled, even if it still has such instances.
 WAITING_STATES = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _STOPPING = {command_pb2.WORKFLOW_ACTION_PAUSE, command_pb2.WORKFLOW_ACTION_CANCEL, command_pb2.WORKFLOW_ACTION_DELETE}
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
@@ -59,7 +64,8 @@ def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """Starts the successors' queued occurrences, and resumes the retirements, that waited for these executions.
 
-    Waiting retirements are indexed by profile, so unrelated executions cost only one seek per profile.
+    A suspended retirement is indexed under the profile of the execution that it waits for, so unrelated executions cost
+    only one seek per profile.
     """
     for _, execution_row in ended.items if context.successors else ():
         for successor in predecessor_runs.linked_successors(context, execution_row[rows.EXECUTION_JOB]):
@@ -86,8 +92,8 @@ def suspend_if_busy(
     """
     executions, _ = unfinished.in_flight(context, job_key, job_row)
     if operation.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
-        # The prune has already handled earlier replays. This replay was requested since, so the retirement waits for
-        # it.
+        # Unstarted executions of a root are ignored, except replays. The prune has already handled the replays that
+        # existed then, so a person has requested this one since, and the retirement waits for it.
         executions = [
             one for one in executions if not unfinished.is_unstarted(one[1]) or rows.cause_of(one[1]) == _REPLAY
         ]
@@ -107,8 +113,9 @@ def suspend_if_busy(
 def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a job without unfinished executions may still start one that the retirement must wait for.
 
-    That is so if its overlap queue is stalled, or a bulk action suppresses it. A replaced job, unlike a pruned job,
-    also waits for its backfills, and for the runs that are stopped at a paused step.
+    That is so if its overlap queue waits for a predecessor or a resume, or if it is suppressed while a bulk action
+    works on its workflow. A replaced job, unlike a pruned job, also waits for its backfills, and for the runs that are
+    stopped at a paused step.
     """
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES and predecessor_runs.has_stalled_queue(context, job_key):
         return True
@@ -124,7 +131,8 @@ def _has_pending_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 def unblock_successors(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> None:
     """Starts the successors' occurrences that were queued behind this job, which has no unfinished execution left.
 
-    In the final pass, which cancels the job, the links to the successors are removed too.
+    The final pass, which cancels the job, also removes the links by which the successors' overlap policies count this
+    job.
     """
     for successor in predecessor_runs.linked_successors(context, job_key):
         if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
@@ -133,7 +141,7 @@ def unblock_successors(context: ApplyContext, operation: command_pb2.WorkflowOpe
 
 
 def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, work_key: bytes) -> int:
-    """Ends one pass of a retirement over its jobs, and returns the steps taken.
+    """Ends one pass of a retirement over its jobs, and returns the steps of the work queue's budget that it used.
 
     If the pass never waited and no queued work concerns these jobs, the retirement turns into a cancel. Otherwise it is
     queued for another pass.

@@ -1,7 +1,8 @@
 """Finds the past and pending ticks of an upstream's successor, for instance_transfer.py. From level 3 on.
 
-An apply replaces upstreams before their downstreams, in separate log entries. In between, the old downstream has edges
-only to the old upstream, so it misses whatever the new upstream does.
+An apply replaces a job by creating a new one, its *successor*. It replaces upstreams before their downstreams, in
+separate log entries. In between, the old downstream has edges only to the old upstream, so it misses whatever the new
+upstream does.
 """
 
 from dataclasses import dataclass, field
@@ -17,7 +18,7 @@ from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
 
-# The most transitive upstreams and predecessors that are searched for pending ticks.
+# The most transitive upstreams, and jobs that they have replaced, that are searched for pending ticks.
 _MAX_ANCESTORS = 1_000
 
 
@@ -29,9 +30,10 @@ def unstarted(context: ApplyContext, job_key: bytes) -> dict[int, Instance]:
 
 
 def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Work]:
-    """Returns NOTIFY items for what a new recurring job has finished so far, oldest tick first.
+    """Returns the outcomes that a new recurring job has had so far, oldest tick first.
 
-    Covers up to `limit` executions and up to `limit` skips.
+    Each is a Work item of the kind NOTIFY, which `instances.notify` can count in a downstream. Covers up to `limit`
+    executions and up to `limit` skips.
     """
     writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
     ends: list[Work] = []
@@ -43,7 +45,8 @@ def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Wor
             time_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
             ends.append(Work(WorkKind.NOTIFY, job, time_ms, keys.unpack_id(execution_key), ended, context.now_ms))
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-    # Only a dependent job's skips are included, because a scheduled job's skip creates no instance downstream.
+    # Skips are included only for a dependent job. A job with its own schedule does not report a skipped tick as an
+    # outcome; see dependencies/excluded_upstreams.py.
     skips = with_prefix(writer, tables.skipped, job_key) if writer.get(tables.waits, job_key) else ()
     for key, _ in islice(skips, limit):
         ends.append(Work(WorkKind.NOTIFY, job, keys.unpack_id(key[keys.ID_BYTES :]), 0, Ended.SKIPPED, context.now_ms))
@@ -70,8 +73,8 @@ class PendingTicks:
 def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
     """Returns the ticks for which the job may still report an outcome.
 
-    These are the ticks that are running, queued or yet to fire in the job, its transitive upstreams, or their
-    predecessors.
+    These are the ticks that are running, queued or yet to fire in the job, its transitive upstreams, or the jobs that
+    any of these has replaced.
     """
     writer, tables, found = context.writer, context.tables, PendingTicks()
     waiting, seen = [job_key], {job_key}
