@@ -11,7 +11,8 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import bulk_pb2
 
-# CreateEach is absent because concurrent creates are checked individually, before they are merged into that command.
+# CreateEach, the command into which a node merges concurrent creates, is absent: each create is checked before the
+# merge.
 _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "trigger_workflow", "replay_dead_letters"})
 
 

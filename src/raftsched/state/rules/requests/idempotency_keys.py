@@ -48,7 +48,10 @@ def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Kno
 
 
 def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
-    """Records one created job for each stored key. The jobs have consecutive ids, starting at `first`."""
+    """Records one created job for each key in `own`, given in its stored form.
+
+    The jobs have consecutive ids, starting at `first`.
+    """
     now_ms = context.now_ms
     values = [rows.IDEMPOTENCY.pack(one, job, 1, now_ms) for job, one in enumerate(fingerprints, first)]
     context.writer.put_many(context.tables.idempotency, own, values)

@@ -1,7 +1,8 @@
 """Pins a request to the job ids that its names resolved to when it was first applied.
 
 A name can pass to another job after a cancel, a delete or a rename. A late retry of "cancel nightly" must not cancel
-that other job, so the ids are stored for as long as the request_id.
+that other job. The ids are therefore stored for as long as the call's request_id is (see request_ids.py), and a retry
+uses them instead of resolving the names again.
 """
 
 from collections.abc import Callable

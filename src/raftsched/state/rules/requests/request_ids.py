@@ -1,10 +1,12 @@
 """Applies a call at most once per request_id, so that a late retry changes nothing.
 
-Most commands are harmless if they are repeated immediately, but a pause that arrives again after the resume is not. A
-successful call's request_id is stored in the same table as the idempotency keys of creates, and for as long. A rejected
-call's is not stored, so that call can be retried.
+A client sends the same request_id with every retry of a call. Most commands are harmless if they are repeated
+immediately, but a pause that arrives again after the resume is not. A successful call's request_id is stored in the
+same table as the idempotency keys of creates, and for as long. A rejected call's is not stored, so that call can be
+retried.
 
-A request_id is scoped to `Once.about`, which identifies the call's target.
+A command carries its request_id in a Once message, with a fingerprint (a hash) of the request. The id is scoped to the
+call's target, `Once.about`, such as "job/12".
 """
 
 from collections.abc import Callable
@@ -66,5 +68,5 @@ def remember(context: ApplyContext, once: command_pb2.Once) -> None:
 
 
 def _key(once: command_pb2.Once) -> bytes:
-    # A key of four parts cannot collide with the key of a create, a trigger or a backfill.
+    # Other keys in the same table cannot collide with this one: they hash fewer parts, or start with another word.
     return keys.digest_key((b"once", b"", once.about.encode(), once.key.encode()))
