@@ -10,7 +10,7 @@ import struct
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
-# The stored state of a job's search:
+# The stored state of a job's search. The fields of _ROW are, in order:
 # * cutoff: the result of the last complete count; 0 keeps all executions.
 # * newest_seen: the job's newest execution when the row was last updated or the current count began.
 # * position: the execution that an incomplete count has reached; 0 if no count is in progress.
@@ -54,7 +54,8 @@ class CutoffFinder:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
         cutoff, newest_seen, position, counted, counted_for = (0,) * 5
-        # A row from an older release lacks `counted_for`, which detects a changed setting. Such a row is ignored.
+        # A row from an older release is shorter: it lacks `counted_for`. It may be for another `max_executions`, so it
+        # is ignored.
         if value is not None and len(value) == _ROW.size:
             cutoff, newest_seen, position, counted, counted_for = _ROW.unpack(value)
         if self.is_spent:

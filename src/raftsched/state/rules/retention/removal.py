@@ -18,10 +18,10 @@ from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
 
 # The most backfills that are deleted in the same command as their job. Each has up to a few hundred rows, and few jobs
-# have more backfills.
+# have more backfills than this.
 BACKFILLS_AT_ONCE = 20
-# A job's extras are its optional rows, by kind. These two kinds can be numerous, and are deleted with the executions
-# instead of with the job.
+# A job's extras are its optional rows, by kind. These two kinds have up to one row per execution: the index by
+# scheduled time, and the links across deleted executions. They are deleted with the executions instead of with the job.
 _OF_EXECUTIONS = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
@@ -76,7 +76,8 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
             if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
-                # The remaining backfills are deleted in later steps, by the timer that also serves DeleteJob.
+                # The remaining backfills are deleted by later commands, through the same kind of timer that continues a
+                # large DeleteJob.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
     for job_key in job_keys:
@@ -96,7 +97,10 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
 
 
 def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
-    """Clears the job's cancel-on-lease flag. Call when a cancelled job has no execution left that could be leased."""
+    """Clears the flag by which a cancelled job's executions are cancelled when they come up for a lease.
+
+    Call when the job has no execution left that could be leased.
+    """
     if job_key in context.cancelling:
         context.writer.delete(context.tables.meta, meta_keys.META_CANCELLING + job_key)
         context.cancelling.discard(job_key)
