@@ -27,7 +27,7 @@ from raftsched.v1 import event_pb2, execution_pb2
 class CancellableJob(NamedTuple):
     """A job that can still be cancelled, with its unfinished executions.
 
-    `has_older` is true if the search stopped early, so that older executions may be unfinished too.
+    `has_older` is true if the search for those executions reached its limit, so that older ones may be unfinished too.
     """
 
     job_key: bytes
@@ -63,7 +63,8 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     """Sets a job's state to CANCELLED and notifies its downstreams. The caller has already handled its executions."""
     number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
     _stop_waiting(context, number, job_row, job)
-    # Retention removes the job together with its newest remaining execution.
+    # Retention deletes a cancelled job when it deletes the execution that the job's row refers to. The row must
+    # therefore refer to an execution that still exists.
     newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     context.writer.put(context.tables.jobs, job_key, value)
@@ -78,7 +79,11 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
-    """Flags the job so that Lease cancels its executions instead of granting them, until `forget_cancelling`."""
+    """Flags the job so that the Lease command cancels its executions instead of granting them.
+
+    This reaches the executions that were too old for the cancel's search. `forget_cancelling` (retention/removal.py)
+    clears the flag.
+    """
     context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
     context.cancelling.add(job_key)
 
@@ -113,7 +118,8 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
-        # The row is deleted whatever the job's state, because a paused job can be awaiting ticks too.
+        # The row in `awaiting_ticks` is deleted whatever the job's state, because a paused job can be awaiting ticks
+        # too.
         is_awaiting_ticks = context.writer.delete(
             context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number)
         )

@@ -1,4 +1,4 @@
-"""Pauses a job, on behalf of the pause commands, a series of failures, or a replacement.
+"""Pauses a job: for a pause command, for `pause_after_failures`, or to stop a job that an `apply` retires.
 
 A paused job leaves the due index, and its overlap queue starts nothing. The pause extends to the job's retiring
 predecessors: the jobs that it has replaced under the same name. commands/pause.py resumes jobs.
@@ -66,8 +66,8 @@ def has_queued_occurrences(context: ApplyContext, job_key: bytes, job_row: bytes
 
 def set_paused(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
     """Writes the job as paused, without the checks of `pause_job`."""
-    # A job that is awaiting ticks stays in that table, so that it is still assigned its next tick. Its due time is
-    # unknown until then.
+    # A job that is awaiting ticks is not in the due index. It stays in the table `awaiting_ticks` while paused, so that
+    # it is assigned its next tick when its tick table is extended.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
         due_entry.remove(context, job_key, job_row)
@@ -103,8 +103,8 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
         return
     catch_up.keep_ticks(context, job_key, job_row)
     timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    # For a job that is awaiting ticks, `tick_ms` is already done. The next tick may have been computed without having
-    # been assigned to the job yet.
+    # For a job that is awaiting ticks, `tick_ms` has been handled already. The tick table may have the following tick,
+    # although it has not been assigned to the job yet.
     next_ms = tick_ms if waits else timetable.after(tick_ms)
     number = timetable.number(next_ms) if next_ms is not None else context.ticks.last_number(schedule.id) + 1
     if number is not None:

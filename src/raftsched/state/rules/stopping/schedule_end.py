@@ -12,8 +12,8 @@ from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.store import keys, rows
 from raftsched.v1 import event_pb2, execution_pb2
 
-# The most ticks of the old schedule that fire when it ends. A job has more due only after a stall, or with a large
-# jitter.
+# The most ticks of the old schedule that fire when it ends. More are due only if firing has stalled, or if a large
+# jitter delays the job by many ticks.
 FIRE_AT_ONCE = 200
 
 
@@ -37,7 +37,10 @@ def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Fires the ticks that are due, including those delayed by jitter or paced catch-up. Returns the job's new row."""
+    """Fires the ticks that are due, and returns the job's new row.
+
+    That includes past ticks that would otherwise still wait for their jitter offset or for `catch_up_interval`.
+    """
     for _ in range(FIRE_AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
             break
