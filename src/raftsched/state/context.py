@@ -111,8 +111,7 @@ class ApplyContext:
         self.trace = ""
         # Whether this node proposed the current command and waits for its result.
         self.is_own = False
-        # The identity of the API caller behind the current command, for the audit trail; empty for commands from nodes
-        # and workers.
+        # The identity of the API caller behind the current command; empty for commands from nodes and workers.
         self.caller = audit_pb2.Caller()
         # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
         # finished execution cannot import the commands that react to it.

@@ -1,8 +1,8 @@
 """The state machine: applies committed Raft entries to the store, with the same result on every replica.
 
 Applying is a pure function of the store and the entry. It reads no clock, uses no randomness and evaluates no cron
-expression. An invalid command changes nothing and yields Rejected. ImpossibleState and StoreCorrupt are raised instead:
-the node must then stop, because its state can no longer be trusted.
+expression. An invalid command changes nothing and yields Rejected. A violated invariant or a corrupt store raises
+ImpossibleState or StoreCorrupt: the node must then stop, because its state can no longer be trusted.
 
 Machine also offers the reads from which the background loops in `dispatch/` decide what to propose. Some of these speak
 of lanes: a lane is the FIFO subqueue of ready executions with one queue, priority, tenant, handler and concurrency key.
@@ -89,7 +89,7 @@ class Machine:
     # The index of the last entry that changed the cluster's members, and its serialized Membership; (0, b"") if the
     # members have never changed.
     membership: tuple[int, bytes]
-    # The grants and the access mode.
+    # The grants, and the access mode, which says how strictly they are enforced.
     access: AccessState
 
     def __init__(self, store: Store, *, node_id: int) -> None:
@@ -173,7 +173,7 @@ class Machine:
     def _decode(self, entry: bytes) -> Sequence[bytes]:
         """Returns the entry's commands.
 
-        Also updates the replicated clock, and stores the membership if there is one.
+        Also updates the replicated clock, and stores the cluster's new members if the entry changes them.
         """
         if not entry:
             return ()
@@ -205,7 +205,8 @@ class Machine:
         context.is_own = command.origin == self._node_id and command.request != 0
         context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:
-            # This is a duplicate of a rejected command. Its caller has seen the error, so it must not succeed now.
+            # A node may propose a command twice, and the first copy of this one was rejected. Its caller has seen the
+            # error, so this copy must not succeed.
             return
         result: Result
         try:
@@ -305,9 +306,9 @@ class Machine:
         return due_lanes.scan(self._context, start, until_ms, limit)
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution, lane) for a queue's lanes that are stored interleaved with other lanes.
+        """Returns (oldest execution id, lane) for each of a queue's lanes that has executions in a mixed range.
 
-        Examines at most `most` lanes of all queues. Thread-safe.
+        `queue` is the queue's packed id. Examines at most `most` such lanes, counted over all queues. Thread-safe.
         """
         return self._context.ready.mixed_heads(queue, most)
 
@@ -360,11 +361,17 @@ class Machine:
         return self._context.suspects.wanted_by(queue, handlers)
 
     def leasable_from_ms(self, session: int, queue: str) -> int | None:
-        """Returns when to propose a Lease for this session and queue: 0 for now, None until the state changes."""
+        """Returns the time from which a Lease for this session and queue could get an execution.
+
+        The result is 0 for now, and None if the state must change first.
+        """
         return leasable_from_ms(self._context, session, queue)
 
     def is_shared(self, queue: str) -> bool:
-        """Whether the queue may have had jobs of more than one lane. Valid once the queue has had a ready execution."""
+        """Whether the queue may have had jobs of more than one lane, for example of two tenants.
+
+        Always false until the queue has had a ready execution.
+        """
         return self._context.ready.is_shared(queue)
 
     def refill_ms(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int | None:
@@ -372,7 +379,10 @@ class Machine:
         return self._context.ready.refill_ms(queue, handlers)
 
     def next_deadline_ms(self) -> int | None:
-        """Returns when the Tick command next has work, such as a session's expiry or a run timeout; None if never."""
+        """Returns when the next timer expires, such as a session's expiry or a run timeout; None if there is none.
+
+        The leader then proposes the Tick command, which processes the timers.
+        """
         return deadlines.next_deadline_ms(self._context)
 
     def schedules_to_extend(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
@@ -404,7 +414,10 @@ class Machine:
         return retention.is_due(self._context, settings, now_ms)
 
     def unverified_since_ms(self) -> int:
-        """Returns when the state was last verified, or else when the cluster reached level 2; 0 at level 1."""
+        """Returns when the last verification began, in which all nodes hash their whole state for comparison.
+
+        Before the first verification, returns when the cluster reached level 2, or 0 at level 1.
+        """
         return int.from_bytes(
             self._context.writer.get(self._context.tables.meta, meta_keys.META_UNVERIFIED_SINCE) or b""
         )

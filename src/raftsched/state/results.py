@@ -45,7 +45,7 @@ class KeyConflict:
 
 @dataclass(frozen=True, slots=True)
 class CreatedEach:
-    """The result of CreateEach: one result for each job, in the command's order."""
+    """The result of CreateEach, which merges concurrent creates: one result for each job, in the command's order."""
 
     results: Sequence[JobsCreated | KeyConflict]
 
@@ -75,7 +75,10 @@ class Triggered:
 
 @dataclass(frozen=True, slots=True)
 class Ensured:
-    """The declarative change was applied. `id` identifies the job or workflow, and is 0 for other resources."""
+    """The Ensure command, one change of an `apply`, was applied.
+
+    `id` identifies the job or workflow, and is 0 for other resources.
+    """
 
     id: int
 
@@ -142,7 +145,8 @@ class Fired:
 
     count: int
     more: bool
-    # Whether many jobs fired with few writes each; see LIGHT_FROM in commands/fire.py.
+    # Whether many jobs fired with few writes each (see LIGHT_FROM in commands/fire.py). The fire loop then allows the
+    # next Fire more jobs.
     is_light: bool = field(default=False, compare=False)
 
 
@@ -182,8 +186,8 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The encoded job settings that the worker needs, by profile id; see Catalog.kinds. They are copied here because a
-    # sweep may remove a profile before the block is sent.
+    # The encoded job settings that the worker needs, by profile id; see Catalog.kinds. They are copied here because the
+    # profile may be deleted as unused before the block is sent.
     kinds: Mapping[int, bytes] = field(default_factory=dict)
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
@@ -192,14 +196,17 @@ class Leased:
 
 @dataclass(frozen=True, slots=True)
 class Renewed:
-    """The result of Renew. `lost` lists the sessions that were unknown or had ended; they have no leases left."""
+    """The result of Renew, which extends worker sessions on their heartbeats.
+
+    `lost` lists the sessions that were unknown or had ended; they have no leases left.
+    """
 
     lost: Sequence[int]
 
 
 @dataclass(frozen=True, slots=True)
 class Reclaimed:
-    """The result of one step of Reclaim or Sweep.
+    """The result of one step of Reclaim, which deletes expired executions and jobs, or of Sweep.
 
     `removed` counts the rows removed, without the rows that belong to them, such as payloads. `done` says whether the
     step completed a pass over the store.
@@ -210,10 +217,10 @@ class Reclaimed:
 
 
 class KeyClaimed(NamedTuple):
-    """The result of claiming a dedup key.
+    """The result of claiming a dedup key, which a handler uses to avoid repeating a side effect.
 
-    If `claimed` is true, the caller now owns the key. Otherwise another lease owns it, or it is `completed` and has a
-    `result`. `token` is the fencing token of the owner.
+    If `claimed` is true, the caller now owns the key. Otherwise another lease owns it, or the key is `completed`: an
+    owner has done the work and stored its `result`. `token` is the fencing token of the owner.
     """
 
     claimed: bool
@@ -225,7 +232,10 @@ class KeyClaimed(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class KeysChanged:
-    """The result of ChangeKeys: one result for each completion, followed by one for each claim."""
+    """The result of ChangeKeys, which completes and claims many dedup keys.
+
+    It has one result for each completion, followed by one for each claim.
+    """
 
     results: Sequence["Done | KeyClaimed | Rejected"]
 
@@ -306,7 +316,8 @@ class LeaseEnded:
 class Effects:
     """What a node must act on after it has applied one entry, apart from the writes to the store.
 
-    `results` pairs a request number with its result, and covers only commands that this node proposed.
+    `results` covers only commands that this node proposed, and pairs the number that the node gave each command with
+    its result.
     """
 
     results: list[tuple[int, Result]] = field(default_factory=list)

@@ -3,8 +3,9 @@
 The node that proposes a command describes the API call in Command.audit. The command is recorded only if it writes a
 row, so rejected and duplicate calls leave no record. A create costs one record, however many jobs it has.
 
-A record is indexed under its *subjects*: the jobs, namespaces and names by which it can be searched. The subjects of a
-record are also stored in *sections* (bounded chunks), so that retention can find the record's index rows.
+A record is indexed under its *subjects*: the jobs, namespaces and names by which it can be searched. Each record also
+has a list of its subjects, stored in chunks called *sections*. Retention reads that list to find the index rows that it
+must delete with the record.
 """
 
 from collections.abc import Callable, Iterable, Sequence, Set
@@ -29,14 +30,18 @@ _SECTION_SUBJECTS = 200
 # These actions give a name to a job or free it. Their records are indexed by name, to show the name's history.
 _ACTIONS_INDEXED_BY_NAME = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
-# These actions also affect the retiring predecessors of a job or workflow, even if the call identifies it by id.
+# These actions also affect a job's or workflow's retiring predecessors (earlier versions that an `apply` has replaced,
+# and that are finishing their work), even if the call identifies its target by id instead of by name.
 _VERBS_FOR_PREDECESSORS = (".pause", ".resume", ".prune")
 
 
 def apply_recorded(
     command: command_pb2.Command, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
 ) -> Result:
-    """Applies the command's operation, and records it. The record's id is the command's token."""
+    """Applies the command's operation, and records it.
+
+    The record's id is `context.token`, a number unique to the command.
+    """
     record = command.audit
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
@@ -61,8 +66,8 @@ def apply_recorded(
         return result
     subjects = [audit_rows.job_subject(job) for job in (*jobs, *earlier)]
     if command.request and not created and not command.HasField("once"):
-        # A proposal may be committed twice. Without a request_id the duplicate may write rows again, so the proposal's
-        # id is indexed to keep it from being recorded twice.
+        # A node may propose a command again, and both copies may be committed. Without a request_id the second copy may
+        # write rows too, so the node's number for the proposal is indexed to keep it from being recorded twice.
         subjects.append(audit_rows.proposal_subject(command.request))
         if _first_link(context, subjects[-1]) is not None:
             return result
@@ -164,9 +169,9 @@ def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
 def _assign_namespace(
     context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]
 ) -> list[bytes]:
-    """Sets the record's namespace if it concerns exactly one.
+    """Sets the record's namespace, if it has none and the operation concerns exactly one.
 
-    Returns index subjects for the other namespaces concerned.
+    Returns the index subjects of the namespaces that the operation concerns, except the record's namespace.
     """
     if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
         stored = bulk_actions.get_action(context.writer, operation.action)
@@ -202,7 +207,7 @@ def _first_link(context: ApplyContext, prefix: bytes) -> tuple[bytes, bytes] | N
 
 
 def has_old(context: ApplyContext, age_ms: int, most: int) -> bool:
-    """Whether `forget_old` would remove something."""
+    """Whether `forget_old` would delete something, given the same `age_ms` and `most`."""
     return any(_expired(context, table, age_ms, most) for table in (context.tables.audit, context.tables.audit_creates))
 
 

@@ -6,7 +6,7 @@ many rows adds them to the count. When the budget is spent, a later command does
 
 from raftsched.store.writer import Writer
 
-# About 30 ms of CPU time.
+# Writing this many rows takes about 30 ms of CPU time.
 MAX_ROWS = 3_000
 
 

@@ -48,6 +48,6 @@ def oldest_ms(context: ApplyContext, table: lmdb._Database) -> int | None:
             if len(key) == keys.TIMED_KEY_BYTES:
                 return keys.unpack_id(key[: keys.ID_BYTES])
             if not key.startswith(b"\0\0"):
-                # Every time starts with two zero bytes, so no index row can follow.
+                # Times are below 2**48, so every index key starts with two zero bytes, and none can follow this key.
                 break
     return None

@@ -17,7 +17,10 @@ from raftsched.v1 import worker_pb2
 
 
 def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes]) -> None:
-    """Stores the command's trace context, if it has one, for new jobs or executions. `new_keys` must ascend."""
+    """Stores the command's trace context, if it has one, for new jobs or executions.
+
+    `kind` is OF_JOB or OF_EXECUTION, and says which of these `new_keys` identifies. The keys must ascend.
+    """
     if context.trace and context.level >= levels.LEVEL_2:
         context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
 
