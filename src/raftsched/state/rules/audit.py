@@ -47,7 +47,7 @@ def apply_recorded(
     jobs = () if is_create else _jobs_of(context, operation)
     namespaces = namespaces_of(context, jobs)
     earlier = _affected_predecessors(context, record.action, operation, jobs)
-    _name_subject(context, record, operation, jobs)
+    _fill_in_name(context, record, operation, jobs)
     written, newest_job = context.writer.written_rows, context.state.jobs
     result = apply(context, operation)
     if context.writer.written_rows == written:
@@ -154,7 +154,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
 
-def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
+def _fill_in_name(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
     """Fills in the record's name and namespace, if the call identified its job or workflow by id."""
     if record.name or not jobs:
         return

@@ -194,7 +194,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
             steps += kept_instances.release(context, downstream, time_ms)
     if seen_ms:
         return steps, seen_ms
-    _end_if_none_recurs(context, job)
+    _fail_if_no_upstream_recurs(context, job)
     if context.level >= levels.LEVEL_3:
         # The downstream will never run the ticks that all of its other upstreams have skipped, so its own downstreams
         # must check all their instances for that exclusion.
@@ -202,7 +202,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     return steps, 0
 
 
-def _end_if_none_recurs(context: ApplyContext, job: DependentJob) -> None:
+def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob) -> None:
     wait = job.wait
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
     if is_last and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
@@ -261,7 +261,7 @@ def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -
         return _STEPS_TO_START * len(found), found[-1]
     # A paused job does not become UPSTREAM_FAILED when its last recurring upstream is cancelled. A resume leads here,
     # so that check is made up for now.
-    _end_if_none_recurs(context, job)
+    _fail_if_no_upstream_recurs(context, job)
     return 1, None
 
 

@@ -203,7 +203,7 @@ def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int
         return 1
     if state.ended + wait.once < wait.total or counts_of(context, job, keys.NO_INSTANCE).ended < wait.once:
         return 1
-    if state.skipped and _lacks_an_upstream(context, job, instance_ms):
+    if state.skipped and _has_excluded_upstream(context, job, instance_ms):
         return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_permanently(context, execution_row):
@@ -217,7 +217,7 @@ def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int
     return _remove(context, job, instance_ms, state)
 
 
-def _lacks_an_upstream(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
+def _has_excluded_upstream(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
     """Whether an upstream skipped the instance's tick without running it, so that a backfill may still run it.
 
     The instance must then stay. If it were deleted, the backfill's outcome would create it again, and the job would run

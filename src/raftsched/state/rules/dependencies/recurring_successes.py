@@ -132,10 +132,10 @@ def _eligible_instances(
     """
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
-    leaving = _flagged_upstreams(context, successes)
+    retiring = _flagged_upstreams(context, successes)
     seen: set[int] = set()
     for work, downstreams in successes:
-        if work.job in seen or not work.opens_ms or work.job in leaving:
+        if work.job in seen or not work.opens_ms or work.job in retiring:
             unusual.update(downstreams)
         seen.add(work.job)
         for job_key in downstreams:

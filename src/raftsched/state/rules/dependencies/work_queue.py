@@ -72,7 +72,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
         _add(context, _notifications(context, ended, edge_kinds, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
         may_recur = [job_key for job_key in job_keys if edge_kinds.get(job_key) != EDGES_ONCE]
-        _add(context, _closings(context, ended, may_recur), in_batches=in_batches)
+        _add(context, _close_items(context, ended, may_recur), in_batches=in_batches)
 
 
 def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> list[bytes]:
@@ -142,7 +142,7 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
     return is_root and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
-def _closings(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
+def _close_items(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
     """Builds a CLOSE item for each execution's instance, if its job is in `job_keys` and has a recurring upstream."""
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
     waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()

@@ -17,8 +17,8 @@ def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionS
     """
     if status == ExecutionState.SUCCEEDED:
         context.queues.count_block(Flow.SUCCEEDED, executions.profile_counts)
-    for follow in context.completion_listeners:
-        follow(context, executions, status)
+    for listener in context.completion_listeners:
+        listener(context, executions, status)
 
 
 def one_ended(context: ApplyContext, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:

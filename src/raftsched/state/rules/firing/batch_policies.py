@@ -25,7 +25,7 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
             singly.append(at)
         else:
             free.append(at)
-            batch.followed[job_key] = profile, tick_ms
+            batch.needs_tracking[job_key] = profile, tick_ms
     batch.add_singly(jobs.some(singly))
     return jobs.some(free)
 
@@ -45,9 +45,9 @@ def track_new_executions(context: ApplyContext, batch: Batch) -> None:
 
     Each is done only if the job's settings require it.
     """
-    for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.followed else ():
-        if job_key in batch.followed:
-            (profile, tick_ms), execution_key = batch.followed[job_key], job_row[rows.JOB_LAST_EXECUTION]
+    for job_key, job_row in zip(batch.job_keys, batch.job_values, strict=True) if batch.needs_tracking else ():
+        if job_key in batch.needs_tracking:
+            (profile, tick_ms), execution_key = batch.needs_tracking[job_key], job_row[rows.JOB_LAST_EXECUTION]
             if profile.tracks_unfinished:
                 unfinished.add(context, job_key, execution_key)
             start_deadline.watch(context, profile, execution_key, tick_ms, _OF_SCHEDULE)

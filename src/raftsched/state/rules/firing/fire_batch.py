@@ -101,7 +101,7 @@ class Batch:
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
     # The jobs whose new executions need a start deadline, or an entry in the table of unfinished executions: job key ->
     # (profile, scheduled time).
-    followed: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
+    needs_tracking: dict[bytes, tuple[Profile, int]] = field(default_factory=dict)
     _parts: list[_Part] = field(default_factory=list)
 
     def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, ticks: bytes) -> None:

@@ -30,7 +30,7 @@ def is_predictable(lanes: Collection[bytes]) -> bool:
 
 def by_priority(lanes: Sequence[bytes]) -> Sequence[int]:
     """Returns the jobs' positions sorted by queue and priority only, so that each such pair gets one range of ids."""
-    return _label_by_label(list(map(priority_of, lanes)))
+    return _positions_sorted_by(list(map(priority_of, lanes)))
 
 
 def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
@@ -42,7 +42,7 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
-        return positions if len(distinct) == 1 else _label_by_label(lanes)
+        return positions if len(distinct) == 1 else _positions_sorted_by(lanes)
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
         waiting = enumerate(context.ready.counts(region), number * _REGION)
@@ -54,7 +54,7 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     return sorted(positions, key=places.__getitem__)
 
 
-def _label_by_label(labels: Sequence[bytes]) -> list[int]:
+def _positions_sorted_by(labels: Sequence[bytes]) -> list[int]:
     return sorted(range(len(labels)), key=labels.__getitem__)
 
 

@@ -11,7 +11,7 @@ from raftsched.store.queues import history_rows
 from raftsched.store.queues.history_rows import Figures
 
 # Each new row deletes up to this many expired rows, so the table shrinks again after a busy day.
-_REMOVED_A_ROW = 8
+_MAX_REMOVED_PER_NEW_ROW = 8
 
 
 def count_outcomes(context: ApplyContext) -> None:
@@ -37,7 +37,7 @@ def put_new(context: ApplyContext, key: bytes, value: bytes) -> None:
     """
     writer, table = context.writer, context.tables.queue_history
     kept, is_full = history_rows.kept_steps(context.now_ms), writer.entries(table) >= history_rows.MAX_ROWS
-    for _ in range(_REMOVED_A_ROW):
+    for _ in range(_MAX_REMOVED_PER_NEW_ROW):
         cursor = writer.cursor(table)
         is_ahead = cursor.last() and history_rows.step_in(cursor.key()) > context.now_ms
         if not is_ahead and not (cursor.first() and (is_full or history_rows.step_in(cursor.key()) not in kept)):
