@@ -120,6 +120,7 @@ from raftsched.client.forecasts import (
     SchedulePreview,
 )
 from raftsched.client.health import ClusterHealth, HealthProblem, HealthProblemKind, Verdict
+from raftsched.client.input_warnings import InputWarning
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
@@ -278,6 +279,7 @@ __all__ = [
     "HealthProblemKind",
     "IdempotencyConflict",
     "Identity",
+    "InputWarning",
     "InvalidField",
     "JitterMode",
     "Job",

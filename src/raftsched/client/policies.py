@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from raftsched.client.errors import InvalidField
+from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages.fields import as_span
 from raftsched.client.messages.frozen import frozen
 
@@ -102,6 +103,8 @@ class Retention:
 class RetryPolicy:
     """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
 
+    A 0 for `max_attempts` or `multiplier` selects the default, and issues an InputWarning.
+
     Args:
         max_attempts: The total number of attempts, 1 to 10,000. Default: 3.
         initial_backoff: The delay before the second attempt. Default: 1 s.
@@ -140,6 +143,8 @@ class RetryPolicy:
 
     def __post_init__(self) -> None:
         _read_seconds(self, "initial_backoff", "max_backoff", "max_elapsed")
+        if not (self.max_attempts and self.multiplier):
+            warn_about_retry_zeros({"max_attempts": self.max_attempts, "multiplier": self.multiplier}, depth=2)
 
 
 def _read_seconds(policy: object, *fields: str) -> None:

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 
 from raftsched.client.calls.part import Change, ClientPart
+from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
@@ -83,6 +84,7 @@ class JobCalls(ClientPart):
         With the `etag` of a Job that was read earlier, the call raises EtagMismatch if the job has changed since. It
         also raises InvalidField, NameTaken, JobStateForbids and JobNotFound.
         """
+        warn_about_retry_zeros(changes.get("retry"), depth=1)
         with within("job"):
             job, names = job_changes(changes)
         request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=convert.request_id(request_id))
