@@ -1,4 +1,4 @@
-"""Keeps web pages of other sites out, which could otherwise use a visitor's browser to reach the port."""
+"""Blocks cross-site requests and DNS rebinding, by which a web page could use its visitor's browser to call the API."""
 
 from collections.abc import Collection
 from ipaddress import ip_address
@@ -21,19 +21,22 @@ PREFLIGHT_HEADERS = {
 
 
 def check_host(request: web.Request, names: Collection[str]) -> None:
-    """Refuses a name that anybody could point at this node (DNS rebinding). An IP address cannot be rebound."""
+    """Raises Problem for an unknown Host name, which could be DNS rebinding. An IP address cannot be rebound."""
     host = _host_of("//" + request.headers.get("Host", "localhost"))
     if host == "localhost" or host in names:
         return
     try:
         ip_address(host)
     except ValueError:
-        detail = f"This node does not answer to the name {host!r}. Add it with --http-host, or to hosts under [http]."
+        detail = f"This node does not accept the host name {host!r}. Add it with --http-host, or to hosts under [http]."
         raise Problem("HOST_NOT_ALLOWED", detail) from None
 
 
 def is_from_another_site(request: web.Request, own_url: str) -> bool:
-    """Browsers send Sec-Fetch-Site only to HTTPS and to loopback. Programs send neither header."""
+    """Whether a browser has sent the request from a page of another origin.
+
+    Browsers send Sec-Fetch-Site only to HTTPS and to loopback, so Origin is the fallback. Other clients send neither.
+    """
     site, origin = request.headers.get("Sec-Fetch-Site"), request.headers.get("Origin")
     if site is not None:
         return site not in ("same-origin", "none")
@@ -41,21 +44,23 @@ def is_from_another_site(request: web.Request, own_url: str) -> bool:
 
 
 async def member_origins(core: Core) -> set[str]:
-    """The origins of the dashboards that the members serve."""
+    """Returns the origins of the cluster members' dashboards, which may call this node across origins."""
     origins = set()
     for peer in (await core.status()).peers:
         if not peer.http_url:
             continue
         if not is_loopback(_host_of(peer.http_url)):
             origins.add(peer.http_url)
-        # The loopback address of another machine may belong to any program on the visitor's machine.
+        # A loopback URL is trusted only if the member's Raft address is loopback too. Otherwise, in the visitor's
+        # browser, that URL could belong to any local program.
         elif is_loopback(split_address(peer.address)[0]):
             origins |= {peer.http_url, peer.http_url.replace("//127.0.0.1:", "//localhost:")}
     return origins
 
 
 def cors_headers(origin: str) -> dict[str, str]:
-    return {"Access-Control-Allow-Origin": origin, "Access-Control-Expose-Headers": "ETag, Link, Location, Retry-After"}
+    exposed = "ETag, Link, Location, Raftsched-Warning, Retry-After"
+    return {"Access-Control-Allow-Origin": origin, "Access-Control-Expose-Headers": exposed}
 
 
 def _host_of(url: str) -> str:

@@ -1,4 +1,6 @@
-"""Finds out whether a path names its job or workflow by id or by name, and keeps an id to the call's namespace."""
+"""Decides whether a path identifies its job or workflow by id or by name, and checks an id against the call's
+namespace.
+"""
 
 import re
 from contextlib import suppress
@@ -9,6 +11,7 @@ from aiohttp import web
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http.calls import CallContext
+from raftsched.api.http.input_warnings import warn
 from raftsched.api.http.problems import Problem, invalid
 from raftsched.api.http.route import Route
 from raftsched.api.jobs.names import id_of
@@ -24,14 +27,20 @@ from raftsched.store.jobs.declarations import find_workflow
 from raftsched.v1 import job_pb2
 
 _ID_MAX_DIGITS = len(str(keys.MAX_ID))
+# Where a change is refused because of one of these parameters, a read uses the id and gets a warning.
+_READ_WARNINGS = {
+    "by": "by: the digits in the path are read as an id but are also a name; choose with ?by=id or ?by=name",
+    "namespace": "namespace: is ignored because the id in the path belongs to another namespace",
+}
 
 
 async def id_in_path(
     gate: CoreGate, context: CallContext, route: Route, request: web.Request, word: str, caller_namespace: str
 ) -> int | None:
-    """Returns None for a name. A caller with an `caller_namespace` namespace learns nothing of others here.
+    """Returns the id that the path segment `word` gives, or None if it is a name.
 
-    Raises Problem, PermissionDenied, and the errors of a linearizable read.
+    `caller_namespace` is the only namespace in which the caller has a role, or "" for all. The result reveals nothing
+    about other namespaces. Raises Problem, PermissionDenied, and the errors of a linearizable read.
     """
     by, namespace = request.query.get("by"), request.query.get("namespace", "")
     if caller_namespace and namespace not in ("", caller_namespace):
@@ -58,7 +67,10 @@ async def id_in_path(
     try:
         return None if found.means_name(namespace, "?by=") else number
     except InvalidField as error:
-        raise _refusal(error.field, error.message) from None
+        if route.verb != "GET":
+            raise _refusal(error.field, error.message) from None
+        warn(_READ_WARNINGS[error.field])
+        return number
 
 
 def _id_of_name(view: View, kind: str, namespace: str, name: str) -> int:

@@ -1,9 +1,10 @@
-"""Serves every row of the REST table: HTTP request -> message -> the gRPC service -> JSON."""
+"""Serves every REST route: converts the HTTP request to a message, calls the gRPC service, and returns JSON."""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from typing import Any, TypeVar
 
@@ -11,7 +12,7 @@ from aiohttp import web
 
 from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.http import bodies, links
+from raftsched.api.http import bodies, input_warnings, links
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, grpc_path
 from raftsched.api.http.jobs import JobCalls
@@ -29,12 +30,12 @@ from raftsched.v1 import job_pb2
 
 T = TypeVar("T")
 
-# Converting this much takes a millisecond or two. Anything larger leaves the event loop.
+# Converting this many bytes takes a millisecond or two. Larger documents are converted in a thread, off the event loop.
 THREAD_FROM_BYTES = 4096
 
 
 class Transcoder:
-    """One per server."""
+    """The REST request handler of one server."""
 
     def __init__(self, calls: LocalCalls, gate: CoreGate, access: Access) -> None:
         self._gate = gate
@@ -42,7 +43,8 @@ class Transcoder:
         self._access = access
         self._bodies = bodies.Bodies()
         self._in_flight: set[object] = set()
-        # One thread each: only one large document is in memory at a time, and a large batch delays no list.
+        # Parsing and writing have one thread each. So only one large document is parsed at a time, and a large request
+        # does not delay the responses of lists.
         self._reader = ThreadPoolExecutor(1, "http-reader")
         self._writer = ThreadPoolExecutor(1, "http-writer")
         self._events = EventStreams(calls, self._writer)
@@ -52,24 +54,30 @@ class Transcoder:
             thread.shutdown(wait=False, cancel_futures=True)
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
-        """Raises Problem."""
+        """Serves one request. Raises Problem."""
         route, variables = find_route(request.method, request.rel_url.raw_path)
         grant = (await self._access.preview(grpc_path(route.method), request)).binding
         max_bytes = bodies.MAX_BATCH_BYTES if grpc_path(route.method) in MAX_REQUEST_BYTES else bodies.MAX_BYTES
         async with self._bodies.receive(request, max_bytes) as body:
             try:
-                return await self._serve(route, request, variables, body, grant.namespace if grant else "")
+                with input_warnings.collecting() as warnings:
+                    response = await self._serve(route, request, variables, body, grant.namespace if grant else "")
             except Problem as problem:
                 if problem.status == 404:
                     refuse_other_verb(route, request.rel_url.raw_path)
                 if problem.field:
                     await _convert(self._reader, len(body), partial(locate, problem, route, request, body))
                 raise
+        for warning in sorted(warnings):
+            response.headers.add(input_warnings.HEADER, warning)
+        return response
 
     async def _serve(
         self, route: Route, request: web.Request, variables: dict[str, str], body: bytes, caller_namespace: str
     ) -> web.StreamResponse:
-        """`caller_namespace` is the only namespace in which the caller has a role; empty for a caller of all."""
+        """Calls the route's RPC. `caller_namespace` is the only namespace in which the caller has a role, or "" for
+        all.
+        """
         context = self._access.context_of(request)
         jobs = JobCalls(self._calls, context)
         word = variables.get(route.id_or_name)
@@ -89,12 +97,15 @@ class Transcoder:
 
     @contextmanager
     def _refusing_duplicates(self, request: web.Request, body: bytes, caller_namespace: str) -> Iterator[None]:
-        """Refuses the copy of a request that this node is still working on. A copy at another node waits instead."""
+        """Refuses a duplicate of a request that is still in flight on this node.
+
+        A duplicate on another node waits instead.
+        """
         key = request.headers.get("Idempotency-Key") if request.method != "GET" else None
         identity = (key.strip('"'), request.method, request.raw_path, body, caller_namespace) if key else object()
         if identity in self._in_flight:
-            detail = "The first request with this Idempotency-Key is still under way; repeat it in a moment."
-            raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})
+            detail = "The first request with this Idempotency-Key is still in progress; repeat it in a moment."
+            raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})  # released name
         self._in_flight.add(identity)
         try:
             yield
@@ -103,7 +114,10 @@ class Transcoder:
 
 
 async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
-    """Looks up the job that the path names, and checks If-Match. A name stays, since it reaches its earlier holders."""
+    """Resolves the job in the path, and checks If-Match.
+
+    A name is passed to the RPC as a name, not as an id, because it also covers the replaced jobs that had it.
+    """
     etags = wanted_etags(request)
     if route.name_field and not etags:
         return
@@ -120,7 +134,10 @@ async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: we
 
 
 async def _convert(thread: ThreadPoolExecutor, size_bytes: int, work: Callable[[], T]) -> T:
-    return work() if size_bytes < THREAD_FROM_BYTES else await asyncio.wrap_future(thread.submit(work))
+    if size_bytes < THREAD_FROM_BYTES:
+        return work()
+    # The copy of the context lets `work` add input warnings to its request.
+    return await asyncio.wrap_future(thread.submit(copy_context().run, work))
 
 
 def _response(route: Route, request: web.Request, response: Any, recent: Sequence[Any] | None) -> web.Response:

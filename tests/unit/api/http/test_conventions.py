@@ -51,9 +51,6 @@ async def test_other_payloads_take_other_keys(http: Http, given: dict[str, str],
         ({"every": "5m"}, "/every", "the choices are"),
         ({"max_attemps": 3}, "/max_attemps", "did you mean max_attempts"),
         ({"max_attempts": True}, "/max_attempts", "whole number"),
-        ({"max_attempts": 0}, "/max_attempts", "at least 1"),
-        ({"retry": {"max_attempts": 0}}, "/retry/max_attempts", "at least 1"),
-        ({"retry": {"multiplier": 0}}, "/retry/multiplier", "at least 1"),
         ({"max_attempts": 2**32}, "/max_attempts", "too large"),
         ({"max_attempts": 10_001}, "/max_attempts", "10"),
         ({"type": "one_off"}, "/type", "needs run_at"),
@@ -159,7 +156,8 @@ async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypa
     monkeypatch.setattr(http.core, "submit", slow_quorum)
     first = asyncio.create_task(http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))
     await asyncio.wait_for(arrived.wait(), DEADLINE_S)
-    assert (await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")).refusal == (409, "REQUEST_UNDER_WAY")
+    duplicate = await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")
+    assert duplicate.refusal == (409, "REQUEST_UNDER_WAY")  # released name
     may_continue.set()
     assert (await first)["job_id"] == (await http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))["job_id"]
 

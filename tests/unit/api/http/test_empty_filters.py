@@ -1,4 +1,4 @@
-"""A change keeps to its namespace and to its whole filter."""
+"""An empty filter condition or namespace never widens a call, and a call stays within its namespace."""
 
 from typing import Any
 
@@ -114,8 +114,10 @@ async def test_a_name_that_looks_like_an_id_never_changes_another(http: Http, ki
         "GET 1?namespace=orders": "2",
         "POST 1:pause?namespace=orders": "2",
         "POST 1:pause?namespace=orders&by=id": "INVALID_FIELD",
-        "GET 3?namespace=orders": "INVALID_FIELD",
-        "GET 2?namespace=orders": "INVALID_FIELD",
+        "GET 3?namespace=orders": "3",
+        "POST 3:pause?namespace=orders": "INVALID_FIELD",
+        "GET 2?namespace=orders": "2",
+        "POST 2:pause?namespace=orders": "INVALID_FIELD",
         "GET 2?namespace=orders&by=name": "4",
         "GET 2?namespace=orders&by=id": "2",
         "DELETE 001": "INVALID_FIELD",

@@ -1,8 +1,9 @@
-"""Fills a request message from JSON. Every function raises Problem with the place of the first wrong value."""
+"""Fills a protobuf request message from JSON. Every function raises Problem, located at the first invalid value."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from raftsched.api.http.input_warnings import warn
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
@@ -11,18 +12,22 @@ from raftsched.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import similar_keys
 
-# The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
+# The services have lower limits. This bound only prevents a million "{}," from each allocating a message.
 MAX_OBJECTS_IN_LIST = 100_000
 
-# gRPC cannot tell a zero from no value, but a caller who writes it may mean "no retries" or "no growth".
-_NEVER_ZERO = {
-    "raftsched.v1.RetryPolicy.max_attempts": "must be at least 1, since it counts the first attempt too",
-    "raftsched.v1.RetryPolicy.multiplier": "must be at least 1, which keeps the delay constant",
+# In protobuf, zero means unset and selects the default. But a caller who writes 0 here may mean "no retries" or "no
+# growth", so it gets a warning.
+_ZERO_WARNINGS = {
+    "raftsched.v1.RetryPolicy.max_attempts": "max_attempts: 0 means the default of 3 attempts; send 1 for no retries",
+    "raftsched.v1.RetryPolicy.multiplier": "multiplier: 0 means the default of 2; send 1 for a constant delay",
 }
 
 
 def read_into(message: Any, document: Any, place: Place = ()) -> None:
-    """Sets the fields that the document names. A null leaves its field unset."""
+    """Sets the fields that the document contains.
+
+    A null leaves its field unset. `place` locates the document for errors.
+    """
     if not isinstance(document, dict):
         raise invalid(place, "must be an object" if place else "The body must be a JSON object.")
     message_type = message.DESCRIPTOR
@@ -33,8 +38,8 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         if key in shape.members:
             if value is not None:
                 set_path(message, shape.members[key], value, (*place, key))
-                if (least := _NEVER_ZERO.get(shape.members[key][-1].full_name)) and value in (0, "0"):
-                    raise invalid((*place, key), least)
+                if (warning := _ZERO_WARNINGS.get(shape.members[key][-1].full_name)) and value in (0, "0"):
+                    warn(warning)
         elif key in known:
             inner.setdefault(known[key][0].name, {})[key] = value
         elif key == "type" and "cron_expr" in known:
@@ -54,7 +59,7 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:
-    """Sets the last field of the path. A field that has two spellings may be set twice, but only to the same value."""
+    """Sets the last field of the path. A field that has two JSON keys may be set twice, but only to the same value."""
     if value == [] and is_list(path[-1]):
         return
     field, *deeper = path
@@ -133,7 +138,7 @@ def _check_type(job: Any, given: Any, place: Place) -> None:
     schedule = job.WhichOneof("schedule")
     if given not in (None, *JOB_TYPES.values()):
         raise invalid(place, "must be one_off or recurring")
-    # A job with dependencies recurs if an upstream does.
+    # A job with dependencies may have either type, because it recurs if an upstream does.
     if given not in (None, JOB_TYPES[schedule]) and schedule != "dependencies":
         needs = "cron_expr, cron or interval" if given == "recurring" else "run_at, delay or depends_on"
         raise invalid(place, f"a {given} job needs {needs}" + (f", not {schedule}" if schedule else ""))

@@ -1,4 +1,4 @@
-"""Puts the document together: an operation for each route, and for each path that the server answers itself."""
+"""Assembles the OpenAPI document, with one operation for each route and for each path that is not an RPC."""
 
 import json
 import re
@@ -19,7 +19,7 @@ from raftsched.version import VERSION
 
 _TEXT = {"type": "string"}
 _PROBLEMS = {status: {"$ref": "#/components/responses/Problem"} for status in ("4XX", "5XX")}
-_INTRODUCTION = """The REST API of a raftsched cluster. Every node takes every call; docs/http.md is the manual.
+_INTRODUCTION = """The REST API of a raftsched cluster. Every node accepts every call; docs/http.md is the manual.
 
 Descriptions name the codes of the gRPC API. These become HTTP statuses as follows: {codes}."""
 
@@ -42,7 +42,7 @@ def document() -> dict[str, Any]:
         "openapi": "3.1.0",
         "info": {"title": "raftsched", "version": VERSION, "description": _INTRODUCTION.format(codes=codes)},
         "servers": [{"url": "/"}],
-        # A node without tokens asks for none.
+        # The empty alternative makes the token optional, because a node without tokens requires none.
         "security": [{"token": []}, {}],
         "tags": [described({"name": tag}, comment(one.full_name, one.file)) for tag, one in services.items()],
         "paths": paths | _non_rpc_paths(),
@@ -93,7 +93,7 @@ def _url_parameters(route: Route, requests: Schemas) -> Iterator[Schema]:
 
 def _headers(route: Route) -> Iterator[Schema]:
     if route.takes("request_id") or route.takes("requests"):
-        yield _parameter("header", "Idempotency-Key", "Makes the call safe to repeat; stands for request_id.")
+        yield _parameter("header", "Idempotency-Key", "Makes the call safe to repeat; sets request_id.")
     if route is EVENTS:
         yield _parameter("header", "Last-Event-ID", "The id of the last event received; overrides after_index.")
     if route.needs_write_role:
@@ -113,7 +113,7 @@ def _success(route: Route, response_schemas: Schemas) -> dict[str, Any]:
     if route is EVENTS:
         return {
             "description": "Server-sent events. The data of each is a WatchEventsResponse, and the id is its index. "
-            "An event of the type `problem` holds a Problem, and ends the stream.",
+            "An event of the type `problem` contains a Problem, and ends the stream.",
             "content": {"text/event-stream": {"schema": _TEXT, "x-data-schema": schema}},
         }
     keys = keys_of(route.method.output_type)
@@ -121,6 +121,7 @@ def _success(route: Route, response_schemas: Schemas) -> dict[str, Any]:
         ("Location", "The path of the new resource.", route.creates),
         ("ETag", "Changes with the job's settings; for If-Match.", "etag" in keys),
         ("Link", 'The next page, with rel="next".', "next_cursor" in keys and not route.has_body),
+        ("Raftsched-Warning", "Input that was accepted, but may be a mistake.", route.has_body or route.id_or_name),
     )
     return {
         "description": "The call succeeded.",
@@ -146,7 +147,7 @@ def _non_rpc_paths() -> dict[str, dict[str, Any]]:
         "/api/access": get("GetAccess", "Returns the caller's role, and whether this node asks for tokens.", access),
         "/api/openapi.json": get("GetOpenApi", "Returns this document.", {"type": "object"}, security=[]),
         "/healthz": get("CheckAlive", "Succeeds while the node runs, with or without a quorum.", probe, security=[]),
-        "/readyz": get("CheckReady", "Succeeds while the node serves, and answers 503 otherwise.", probe, security=[]),
+        "/readyz": get("CheckReady", "Succeeds while the node serves, and returns 503 otherwise.", probe, security=[]),
     }
 
 
