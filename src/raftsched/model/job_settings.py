@@ -49,7 +49,8 @@ class Setting:
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
     # The cluster refuses the setting below this level; see `levels.py`.
     level: int = levels.LEVEL_1
-    # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may also have 0 if `zero` is set.
+    # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may
+    # also have a 0 if `zero` is set.
     written: tuple[int, int | None] = (0, None)
     # If 0 selects the default: a description of that default, shown as a warning to a user who writes 0.
     zero: str = ""

@@ -17,6 +17,7 @@ from raftsched.cli.apply.outline import (
     line_of,
     refuse_fence,
 )
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.text_files import (
     decode_text,
     has_undecoded,
@@ -109,7 +110,17 @@ def _documents(file: Path, text: str) -> list[Document]:
         with suppress(ParseError):
             return parse(kind)
     check_bounds(last.outline(text))
-    return parse(last)
+    try:
+        return parse(last)
+    except ParseError as error:
+        # Release 0.2.0 read .json files as YAML, so existing files may use YAML's syntax, such as single quotes.
+        if last is JSON and json_reader.is_safe_as_yaml(text):
+            with suppress(ParseError):
+                check_bounds(YAML.outline(text))
+                if (found := parse(YAML)) and all(isinstance(document.content, dict) for document in found):
+                    warn(f"{file}:{error.line}: {error}; the file is read as YAML")
+                    return found
+        raise
 
 
 def _decode_comments(text: str) -> str:

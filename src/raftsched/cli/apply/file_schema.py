@@ -25,6 +25,7 @@ from raftsched.cli.apply.value_types import (
     choice,
     list_of,
     number,
+    or_zero,
     resources,
     table,
     warn_at,
@@ -55,10 +56,9 @@ def _setting(field: Field) -> ValueType:
     }
     value_type = value_types.get(field.kind) or choice(field.kind)
     description = re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
-    return ValueType(
-        value_type.schema,
-        lambda value, key_path: field.warn_if_zero(value_type.convert(value, key_path), warn_at(key_path)),
-    ).with_description(description)
+    if field.setting.zero:
+        value_type = or_zero(value_type, field.setting.zero)
+    return value_type.with_description(description)
 
 
 def _settings(group: str) -> dict[str, ValueType]:
@@ -189,8 +189,13 @@ _CALENDAR = {
     ),
     "windows": list_of(ValueType(_WINDOW.schema, _window)),
 }
-_LIMIT = {"concurrency": whole_number(1), "rate_per_s": number(limits.RATE_PER_S_MIN), "burst": whole_number(1)}
-_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": whole_number(1, limits.WEIGHT_MAX)}}
+_LIMIT = {
+    "concurrency": or_zero(whole_number(1), "no limit; pause a queue to stop its work"),
+    "rate_per_s": or_zero(number(limits.RATE_PER_S_MIN), "no limit; pause a queue to stop its work"),
+    "burst": or_zero(whole_number(1), "the default, one second's worth of rate_per_s"),
+}
+_WEIGHT = or_zero(whole_number(1, limits.WEIGHT_MAX), "the default weight of 1")
+_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": _WEIGHT}}
 FILE = table(
     {
         "$schema": TEXT,
@@ -198,8 +203,8 @@ FILE = table(
         "namespace": TEXT.with_description("The namespace of the application and its resources."),
         "jobs": resources(ValueType(table(_SHARED, required=["handler"]).schema, _job)),
         "workflows": resources(table(_WORKFLOW, required=["nodes"])),
-        "calendars": resources(table(_CALENDAR), can_run=False),
-        "limits": table({scope: resources(table(fields), can_run=False) for scope, fields in _SCOPES.items()}),
+        "calendars": resources(table(_CALENDAR)),
+        "limits": table({scope: resources(table(fields)) for scope, fields in _SCOPES.items()}),
     }
 )
 

@@ -17,11 +17,18 @@ _COMMENTS = r"(?:(?:(?://|#)[^\n]*+|/\*(?:[^*]++|\*(?!/))*+\*?/?)\s*+)++"
 _TOKEN = re.compile(rf'(?P<string>{_STRING})(?P<key>\s*+:)?|(?P<comments>{_COMMENTS})|[][{{}}]|[^][{{}}\s,:"/#]++')
 _EXTRAS = re.compile(rf"{_STRING}|(?P<extra>{_COMMENTS}|,(?=\s*+(?:{_COMMENTS})?[]}}]))")
 _OPENING = re.compile(rf'\s*+(?:{_COMMENTS})?\{{\s*+(?:{_COMMENTS})?"')
+# YAML would read these comments and constants of other languages as plain text.
+_MISREAD_BY_YAML = re.compile(r"(?<![^\s,\[{}\]])(?://|/\*)|[:,\[]\s*+(?:None|NaN|-?Infinity|undefined)\s*+[,\]}]")
 _WORDS = {word: Unquoted(json.dumps(word)) for word in (True, False, None)}
 
 
 def looks_like_json(text: str) -> bool:
     return _OPENING.match(text) is not None
+
+
+def is_safe_as_yaml(text: str) -> bool:
+    """Whether a text that is not valid JSON keeps its meaning as YAML. For example, a job behind // would not."""
+    return _MISREAD_BY_YAML.search(re.sub(_STRING, '""', text)) is None
 
 
 def outline(text: str) -> Outline:

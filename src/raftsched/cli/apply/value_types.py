@@ -124,15 +124,14 @@ def by_name(value_type: ValueType) -> ValueType:
     )
 
 
-def resources(value_type: ValueType, *, can_run: bool = True) -> ValueType:
+def resources(value_type: ValueType) -> ValueType:
     """Returns the type of a table that maps names to resources, such as `jobs`.
 
     An entry whose name begins with "x-" is ambiguous: it may be a YAML template, or a real resource such as a job named
     x-ray. It is a resource if it repeats its name under the key `name`. It is a template, and is ignored, if it is not
     a table, has a YAML anchor, or contains anchors but none of a resource's identifying keys.
 
-    Any other "x-" entry is rejected if the kind of resource `can_run` or if the entry contains anchors: ignoring it
-    could prune a real job, and applying it could run a template. Otherwise it is applied with a warning.
+    Any other "x-" entry is applied with a warning. No alias can refer to it, so it is not a template.
     """
     identifying_keys = value_type.schema.get("required") or value_type.schema["properties"]
 
@@ -154,12 +153,10 @@ def resources(value_type: ValueType, *, can_run: bool = True) -> ValueType:
                 or (contains_anchors and item.keys().isdisjoint(identifying_keys))
             ):
                 continue
-            elif can_run or contains_anchors:
-                advice = f"move a template to the top of the file; to apply it, add the key name with the value {name}"
-                raise InvalidValue(here, f"begins with x-, but has no YAML anchor of its own; {advice}")
             else:
                 found[name] = value_type.read(item, here)
-                warn_at(here)("is applied under this name; move a template to the top of the file")
+                advice = f"move a template to the top of the file, or confirm with the key name and the value {name}"
+                warn_at(here)(f"is applied under this name; {advice}")
         return found
 
     return ValueType({**by_name(value_type).schema, "patternProperties": {"^x-": {}}}, convert)
@@ -187,6 +184,22 @@ def number(least: float = 0) -> ValueType:
         return float(value)
 
     return ValueType({"type": "number", "minimum": least}, convert)
+
+
+def or_zero(value_type: ValueType, meaning: str) -> ValueType:
+    """Returns a numeric type that also accepts 0, with a warning that explains what 0 means.
+
+    The schema is unchanged, so editors still flag a 0 that is below the minimum.
+    """
+
+    def convert(value: Any, key_path: KeyPath) -> Any:
+        zero = r"\+?0[0_]*+" if value_type.schema["type"] == "integer" else r"\+?(0[0_]*+\.?|\.0)0*+"
+        if not re.fullmatch(zero, _scalar(value)):
+            return value_type.convert(value, key_path)
+        warn_at(key_path)(f"0 means {meaning}")
+        return 0
+
+    return ValueType(value_type.schema, convert)
 
 
 def list_of(value_type: ValueType) -> ValueType:
@@ -269,6 +282,9 @@ def _json(value: Any, key_path: KeyPath) -> Any:
         return {key: _json(value[key], (*key_path, key)) for key in sorted(value)}
     if isinstance(value, list):
         return [_json(item, (*key_path, position)) for position, item in enumerate(value)]
+    if isinstance(value, MissingValue) and value.may_be_null:
+        warn_at(key_path)("has no value, and is read as null; write null if you mean that")
+        return None
     _refuse_missing(value, key_path)
     if isinstance(value, Unquoted):
         if value in _BOOLEANS or _JSON_NUMBER.fullmatch(value):

@@ -7,14 +7,16 @@ YAML with an unintended meaning, such as an unquoted # that cuts a value short.
 import re
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, cast
 
 import yaml
 
-from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, KeyPath, LimitExceeded, Outline, ParseError, path_of
+from raftsched.cli.apply.outline import MAX_DEPTH, KeyPath, LimitExceeded, Outline, ParseError, path_of
 from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.input_warnings import warn
 
+# This limit is higher than that of written values, since many jobs may share one large block of defaults.
+_MAX_EXPANDED_VALUES = 5_000_000
 _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
 _BLANK = "write a blank after the colon"
 _KEY_WITHOUT_SPACE = r"[^\W\d][\w-]*+:[^\s/\\]"
@@ -117,8 +119,8 @@ class _Builder:
                 raise ParseError(f"no anchor &{event.anchor} comes before this alias; {_QUOTES}", line)
             value, weight = self.anchors[event.anchor]
             self._weight += weight
-            if self._weight > MAX_VALUES:
-                raise ParseError(f"the aliases expand to more than {MAX_VALUES:,} values, the limit", line)
+            if self._weight > _MAX_EXPANDED_VALUES:
+                raise ParseError(f"the aliases expand to more than {_MAX_EXPANDED_VALUES:,} values, the limit", line)
             return value
         if event.tag not in (None, "tag:yaml.org,2002:str"):
             raise ParseError(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
@@ -171,27 +173,33 @@ class _Builder:
         if not isinstance(key, str):
             raise ParseError(f"a key must be text; {_QUOTES}", line)
         if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
-            raise ParseError(f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key", line)
-        return key
+            problem = f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key"
+            # Payloads, labels and templates may have any key. Elsewhere, a commented-out job might be scheduled.
+            is_template = any(str(part).startswith("x-") for part in key_path[:1])
+            if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
+                raise ParseError(problem, line)
+            warn(f"{path_of(key_path)}: {problem}")
+        return cast("str", key)
 
     def _unquoted(self, event: Any, key_path: KeyPath, before: Any) -> Unquoted | MissingValue:
         if before is None:
             return Unquoted(event.value)
         if not event.value:
-            return MissingValue(self._missing_value_hint(event, before))
+            return self._missing_value(event, before)
         if mistake := self._mistake_hint(event, before):
             warn(f"{path_of(key_path)}: is read as the text {event.value[:60]!r}; {mistake}")
         return Unquoted(event.value)
 
-    def _missing_value_hint(self, event: Any, before: Any) -> str:
+    def _missing_value(self, event: Any, before: Any) -> MissingValue:
         end = event.end_mark.index
-        if re.match(r" *#", self._text[end : end + 80]):
-            return "# begins a comment, so put text with # in quotes"
+        if comment := re.match(r" *#+(\S?)", self._text[end : end + 80]):
+            # A real comment has a space after the #, unlike the text `#sales`.
+            return MissingValue("# begins a comment, so put text with # in quotes", may_be_null=not comment[1])
         if hasattr(before, "value") and not self._text.startswith(":", before.end_mark.index):
             if re.search(r"\w[:=]", before.value):
-                return "write a colon and a blank between a key and its value"
-            return "within braces, put text with a comma in quotes"
-        return "give it one, or remove the key"
+                return MissingValue("write a colon and a blank between a key and its value")
+            return MissingValue("within braces, put text with a comma in quotes")
+        return MissingValue("give it one, or remove the key", may_be_null=True)
 
     def _mistake_hint(self, event: Any, before: Any) -> str:
         """Returns a hint if an unquoted scalar may have been cut short by a #, or may include a comment, key or list.

@@ -15,7 +15,7 @@ from typing import Any, get_args, get_origin
 import click
 
 from raftsched.cli.help_sections import TopicOption
-from raftsched.cli.parsing.input_warnings import Warn, warn
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, WholeNumber, enum_choice
 from raftsched.client import Backoff, Job, JobSpec, Retention, RetryPolicy
 from raftsched.model.job_settings import SETTINGS, Setting
@@ -51,12 +51,6 @@ class Field:
     @property
     def parameter(self) -> str:
         return self.flag.removeprefix("--").replace("-", "_")
-
-    def warn_if_zero(self, value: Any, warn: Warn) -> Any:
-        """Returns `value`, after warning if it is a 0 that selects the default instead of meaning zero."""
-        if self.setting.zero and value == 0:
-            warn(f"0 means {self.setting.zero}")
-        return value
 
 
 def _field(setting: Setting) -> Field:
@@ -109,7 +103,9 @@ def _value(field: Field, given: Any) -> Any:
         return timedelta(milliseconds=given)
     if issubclass(field.kind, StrEnum):
         return field.kind(given.upper())
-    return field.warn_if_zero(given, lambda message: warn(f"{field.flag}: {message}"))
+    if field.setting.zero and given == 0:
+        warn(f"{field.flag}: 0 means {field.setting.zero}")
+    return given
 
 
 def setting_facts(job: Job) -> Iterator[tuple[str, Any]]:

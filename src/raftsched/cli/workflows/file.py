@@ -13,7 +13,7 @@ from raftsched.cli.apply.outline import (
     path_of,
     refuse_fence,
 )
-from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table
+from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table, warn_at
 from raftsched.cli.parsing.text_files import decode_text, has_undecoded, with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.client import Node
@@ -21,6 +21,15 @@ from raftsched.model.limits import WORKFLOW_MAX_NODES
 
 # The depth limit is generous, since payloads may be deeply nested, but it must protect Python's recursive JSON encoder.
 _MAX_DEPTH = 500
+
+
+def _retry(value: Any, key_path: KeyPath) -> Any:
+    """Converts a retry policy, in which `jitter` may also be true or false."""
+    if isinstance(value, dict) and isinstance(jitter := value.get("jitter"), bool):
+        warn_at((*key_path, "jitter"))(f"is read as {jitter:d}; write a number from 0 to 1")
+        value = value | {"jitter": int(jitter)}
+    return JOB_FIELDS["retry"].convert(value, key_path)
+
 
 # A job has the same fields as in an `apply` file, with these differences.
 _JOB = table(
@@ -31,6 +40,7 @@ _JOB = table(
         # Unlike in `apply`, the payload's keys are not sorted.
         "payload": ValueType({}, lambda value, _: value),
         "labels": ValueType({}, lambda value, key_path: JOB_FIELDS["labels"].convert(value or {}, key_path)),
+        "retry": ValueType({}, _retry),
         "time_zone": TEXT.then(lambda name: parse_zone(name) if name else None),
     },
     required=["handler"],

@@ -14,7 +14,7 @@ from raftsched.cli.apply.documents import read_documents
 from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.jobs.settings import FIELDS, Field
 from raftsched.cli.workflows.file import parse_workflow
-from raftsched.client import InvalidField, JobSpec, RetryPolicy
+from raftsched.client import JobSpec
 from raftsched.client.messages.convert import job_message
 from tests.unit.cli.apply.support import JOB, quietly, read, refusal
 
@@ -58,9 +58,9 @@ def test_a_template_never_becomes_a_resource() -> None:
     assert (job.priority, job.labels, job.payload) == (1, {"x-team": "a"}, {"x-id": {"n": 1}})
 
 
-def test_a_job_named_like_a_template_must_repeat_its_name() -> None:
+def test_a_job_named_like_a_template_gets_a_warning_unless_it_repeats_its_name() -> None:
     toml = '[jobs.x-ray]\nhandler = "h"\nevery = "1d"\n'
-    assert "move a template to the top of the file; to apply it, add the key name" in refusal(toml, ".toml")
+    assert "move a template to the top of the file, or confirm with the key name" in read(toml, ".toml")[1][0]
     assert [job.name for job in quietly(toml + 'name = "x-ray"', ".toml")] == ["x-ray"]
     assert read("jobs: {.base: &base {handler: h, every: 1d}}")[1][0].endswith("the name of a template with x-")
 
@@ -90,30 +90,22 @@ REAL_ZEROS = ("priority", "retry.jitter", "pause_after_failures")
 
 
 @pytest.mark.parametrize("field", [one for one in FIELDS if one.kind in (int, float)], ids=lambda one: one.flag)
-def test_an_explicit_zero_is_honoured_refused_or_warned_about(field: Field) -> None:
+def test_an_explicit_zero_is_honoured_or_warned_about(field: Field) -> None:
     zero = {field.group: {field.key: 0}} if field.group else {field.key: 0}
     job, name = {"handler": "h", "every": "1h", **zero}, field.setting.name
     text = json.dumps({"jobs": {"a": job}})
     if name in REAL_ZEROS:
         assert quietly(text)
-    elif field.setting.zero:
-        assert read(text)[1] == [f"jobs.a.{name}: 0 means {field.setting.zero}"]
     else:
-        assert refusal(text).endswith("1 or more, not 0")
-        with pytest.raises(ValueError, match=f"job.{name}: .* 1 or more, not 0"):
-            parse_workflow(json.dumps({"nodes": [{"name": "a", "job": job}]}))
+        assert read(text)[1] == [f"jobs.a.{name}: 0 means {field.setting.zero}"]
+        assert parse_workflow(json.dumps({"nodes": [{"name": "a", "job": job}]}))
 
 
 @pytest.mark.parametrize("key", ["concurrency", "rate_per_s", "burst", "weight"])
-def test_a_limit_of_zero_is_refused(key: str) -> None:
-    assert refusal(f"limits: {{tenant: {{t: {{{key}: 0}}}}}}").endswith(", not 0")
-
-
-@pytest.mark.parametrize("key", ["max_attempts", "multiplier"])
-def test_the_sdk_refuses_a_zero_in_place_of_a_default(key: str) -> None:
-    with pytest.raises(InvalidField) as caught:
-        job_message(JobSpec("h", retry=RetryPolicy(**{key: 0})), "default")
-    assert caught.value.field == f"retry.{key}"
+def test_a_limit_of_zero_gets_a_warning(key: str) -> None:
+    (limit,), (warning,) = read(f"limits: {{tenant: {{t: {{{key}: 0}}}}}}")
+    assert getattr(limit, key) == 0
+    assert warning.startswith(f"limits.tenant.t.{key}: 0 means ")
 
 
 def test_a_capital_m_gets_a_warning_and_is_shown_as_minutes() -> None:
@@ -194,7 +186,8 @@ def test_cron_may_be_a_list() -> None:
     "job", ["*daily", "{handler: h, every: 1d, queue: &scans q}", "{<<: *daily, retry: &twice {max_attempts: 2}}"]
 )
 def test_a_job_is_not_dropped_for_an_anchor_that_is_not_its_own(job: str) -> None:
-    assert "add the key name" in refusal(f"x-daily: &daily {{handler: h, every: 1d}}\njobs: {{x-ray: {job}}}")
+    (applied,), (warning,) = read(f"x-daily: &daily {{handler: h, every: 1d}}\njobs: {{x-ray: {job}}}")
+    assert (applied.name, "is applied under this name" in warning) == ("x-ray", True)
 
 
 @pytest.mark.parametrize(

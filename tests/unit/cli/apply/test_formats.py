@@ -38,7 +38,10 @@ def test_json_is_read_as_json(suffix: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("{\n'jobs': {}}", "2: not JSON: Expecting property name enclosed in double quotes; write keys and text in"),
+        (
+            "{\n'jobs': {}} // none",
+            "2: not JSON: Expecting property name enclosed in double quotes; write keys and text in",
+        ),
         ('{"jobs": {"a": {"payload": None}}}', "1: not JSON: Expecting value; write keys and text in straight"),
         ('{"jobs": {"a": {"payload": NaN}}}', "not JSON: NaN is not a JSON number"),
         ('{"jobs": {\n"a": {"x-": 1},\n"a": {}}}', "3: the key 'a' has two values"),
@@ -62,7 +65,7 @@ def test_yaml_in_braces_stays_yaml() -> None:
         ("payload:\n      - #sales", "6: jobs.a.payload[0]: has no value; # begins a comment"),
         ("payload: {greeting: Dear all, friends}", "5: jobs.a.payload.friends: has no value; within braces, put text"),
         ("payload: {room:7}", '5: jobs.a.payload."room:7": has no value; write a colon and a blank'),
-        ("payload:\n      room:\n      floor: 2", "6: jobs.a.payload.room: has no value; give it one"),
+        ("labels:\n      room:\n      floor: 2", "6: jobs.a.labels.room: has no value; give it one"),
         ("retry: {max_attempts:5}", '5: jobs.a.retry."max_attempts:5": has no value; write a colon and a blank'),
         ("retry:\n      max_attempts:5", "not one value; write a blank after each colon"),
         ("exclude:\n      -x", "must be a list; write a blank after each dash"),
