@@ -153,9 +153,9 @@ def typed_connection(context: click.Context) -> Connection:
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:
-    """Decorates a command like `connects_to_read`, and also rejects an empty --namespace.
+    """Decorates a command like `connects_to_read`, and also warns about an empty --namespace.
 
-    An unset shell variable would otherwise send a change to the namespace "default".
+    An unset shell variable would otherwise silently send a change to the namespace "default".
     """
 
     @functools.wraps(function)
@@ -177,7 +177,9 @@ def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
         connection, context = chosen_connection(nodes, timeout_ms, as_json), click.get_current_context()
         if scope.needs_resolving(context):
             with connection.client(scope.given_namespace(context)) as client:
-                options |= scope.resolve_ids(client, context)
+                for name, value in scope.resolve_ids(client, context).items():
+                    # The options of a filter, such as --job, have already been gathered into `where`.
+                    (options if name in options else options["where"])[name] = value
         function(connection, **options)
 
     return connection_options(with_connection)
