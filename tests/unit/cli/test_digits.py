@@ -15,14 +15,22 @@ def test_a_name_of_digits_never_reaches_another_job(cli: CommandLine) -> None:
     for line, field in (
         (f"job cancel {word}", "by"),
         (f"job retry {word}", "by"),
-        (f"job get {word} --namespace default", "by"),
+        (f"job pause {word} --namespace default", "by"),
         (f"job create h --depends-on {word}", "by"),
-        (f"job get {other} --namespace digits", "namespace"),
-        (f"backfill list {other} --namespace digits", "namespace"),
-        (f"execution list --job {other} --namespace digits", "namespace"),
+        (f"job pause {other} --namespace digits", "namespace"),
     ):
         code, error = cli.failure(*line.split())
         assert (code, error["field"]) == (2, field), line
+    for line in (
+        f"job get {word} --namespace default",
+        f"job get {other} --namespace digits",
+        f"backfill list {other} --namespace digits",
+        f"execution list --job {other} --namespace digits",
+    ):
+        result = cli.run(*line.split())
+        assert (result.exit_code, "the id is used" in result.stderr) == (0, True), line
+    cli.text("execution", "list", "--job", str(other), "--namespace", "default")
+    cli.text("execution", "cancel", "--job", str(other), "--dry-run")
     assert cli.document("job", "get", word)["id"] == other
     assert cli.document("--by", "id", "job", "cancel", word)["id"] == other
     assert cli.document("--by", "name", "job", "cancel", word)["id"] == twin

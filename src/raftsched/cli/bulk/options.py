@@ -15,7 +15,7 @@ import click
 from raftsched.cli.bulk.commands import WORDS, follow, report
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.parsing.input_warnings import print_warnings
-from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
@@ -85,6 +85,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
             if is_named and mode.dry_run:
                 raise click.UsageError("--dry-run goes with a filter or --all")
+            if not is_named:
+                refuse_doubtful_options()
             if is_named or is_listed:
                 offered = {"namespace": namespace, "request_id": mode.request_id, "wait": mode.wait}
                 taken = inspect.signature(function).parameters

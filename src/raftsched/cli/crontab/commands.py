@@ -27,6 +27,7 @@ from raftsched.cli.crontab.jobs import (
 )
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
+from raftsched.cli.parsing.scope import refuse_doubtful_options
 from raftsched.cli.parsing.text_files import decode_text, read_file
 from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, WholeNumber, local_zone_name, wall_clock_ms
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
@@ -147,6 +148,9 @@ def import_crontab(
       raftsched crontab import /etc/crontab --queue shell
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
+    if sync and not namespace:
+        # With an unset shell variable as --namespace, --sync would cancel jobs in "default".
+        refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
         try:
             content = read_file(file, _MAX_FILE_MIB)

@@ -1,8 +1,8 @@
 """Keeps a command from acting on jobs that the user did not mean.
 
 Digits can be either an id or a name, and an id can belong to a namespace other than --namespace. This module resolves
-both cases against the cluster before the command runs. It also rejects empty and contradictory option values, which
-would otherwise silently change what a filter matches.
+both cases against the cluster before the command runs. It also warns about empty and contradictory option values. A
+bulk action rejects them instead, since they would change which jobs its filter matches.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -12,6 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import ExecutionNotFound, JobNotFound, NodeTooOld, PermissionDenied, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -40,7 +41,7 @@ class Digits(int):
 
 
 class OneValue(click.Option):
-    """An option that rejects two different values. By default, click would silently use the last one."""
+    """An option that warns if it is given two different values. Like any click option, it uses the last one."""
 
     def add_to_parser(self, parser: Any, ctx: click.Context) -> None:  # noqa: ARG002
         parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
@@ -50,26 +51,41 @@ class OneValue(click.Option):
     ) -> tuple[Any, list[str]]:
         if self.name and (given := opts.get(self.name)) and isinstance(given, list):
             if len(set(given)) > 1 and not ctx.resilient_parsing:
-                raise click.BadParameter(f"takes one value, but got {', '.join(map(repr, given))}", ctx, self)
+                problem = f"takes one value, but got {', '.join(map(repr, given))}"
+                _warn_about_option(ctx, self.opts[0], problem, "the last one is used")
             opts = {**opts, self.name: given[-1]}
         return super().handle_parse_result(ctx, opts, args)
 
 
+def _warn_about_option(context: click.Context, flag: str, problem: str, outcome: str) -> None:
+    """Queues a warning about an empty or contradictory option, and records it for `refuse_doubtful_options`."""
+    warn(f"{flag}: {problem}; {outcome}")
+    context.meta.setdefault(__name__, click.BadParameter(problem, param_hint=flag))
+
+
+def refuse_doubtful_options() -> None:
+    """Raises BadParameter if an option was empty or contradictory. Call it before a change to many jobs."""
+    if error := click.get_current_context().meta.get(__name__):
+        raise error
+
+
 def required_labels(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Converts the --label pairs of a filter to a dict. Raises BadParameter if a key has two different values."""
+    """Converts the --label pairs of a filter to a dict. If a key has two values, warns and uses the last one."""
     labels: dict[str, str] = {}
     for key, value in pairs:
         if labels.setdefault(key, value) != value:
-            raise click.BadParameter(f"no job has both {key}={labels[key]} and {key}={value}", param_hint="--label")
+            problem = f"no job has both {key}={labels[key]} and {key}={value}"
+            _warn_about_option(click.get_current_context(), "--label", problem, "the last one is used")
+            labels[key] = value
     return labels
 
 
 def given_namespace(context: click.Context) -> str:
-    """Returns the value of --namespace, or "" if the option is absent or '*'. Raises BadParameter if it is empty."""
+    """Returns the value of --namespace, or "" if the option is absent or '*'. Warns if it is empty."""
     if context.get_parameter_source("namespace") is not ParameterSource.COMMANDLINE:
         return ""
     if not (namespace := context.params["namespace"]):
-        raise click.BadParameter("the value must not be empty; leave the option out instead", param_hint="--namespace")
+        _warn_about_option(context, "--namespace", "the value is empty", "the option is ignored")
     return "" if namespace == ALL_NAMESPACES else str(namespace)
 
 
@@ -84,7 +100,8 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
     """Returns new values for the parameters that contain ids, with each number resolved to an id or a name.
 
     `client` must use the command's namespace. Raises Failure if a number is ambiguous, or is an id in another
-    namespace. An unknown id is passed on, so that the command itself reports it.
+    namespace; a read-only command gets a warning instead, and uses the id. An unknown id is passed on, so that the
+    command itself reports it.
     """
     namespace, by = given_namespace(context), context.find_root().params.get("by")
 
@@ -103,7 +120,10 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
         try:
             return word if found.means_name(namespace, "raftsched --by ") else int(given)
         except InvalidField as error:
-            raise Failure(error.message, exit_code=USAGE, field=error.field) from None
+            if context.command.name not in _READS:
+                raise Failure(error.message, exit_code=USAGE, field=error.field) from None
+            warn(f"{error.message}; the id is used")
+            return int(given)
 
     values = {}
     for name, kind in _parameters_with_ids(context):

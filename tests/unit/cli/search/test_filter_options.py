@@ -48,18 +48,13 @@ def test_an_execution_state_in_a_job_filter_suggests_last(verb: str, state: str)
         "job cancel --yes --state paused --state scheduled",
         "job pause --yes --all --namespace a --namespace b",
         "job delete --yes --all --namespace ''",
-        "job delete nightly --namespace ''",
-        "job delete --name a --name b",
-        "job update nightly --priority 1 --namespace ''",
         "execution cancel --yes --handler a --queue ''",
         "dead-letter replay --all --namespace ''",
         "dead-letter discard --yes --like 1 --like 2",
-        "workflow cancel etl --namespace ''",
-        "calendar delete holidays --namespace ''",
-        "alert rule put late silent --threshold 1h --label a=1 --label a=2",
+        "crontab import - --sync --namespace ''",
     ],
 )
-def test_a_change_refuses_an_empty_or_contradictory_value(line: str) -> None:
+def test_a_change_to_many_jobs_refuses_an_empty_or_contradictory_value(line: str) -> None:
     result = CliRunner().invoke(main, shlex.split(line))
     assert result.exit_code == 2
     assert f"Invalid value for {line.split()[-2]}" in result.output.replace("'", "")
