@@ -8,8 +8,8 @@ from raftsched.model.limits import CALENDAR_DATES_MAX, CALENDAR_WINDOWS_MAX
 
 # Entries may repeat and overlap, so the limits on a calendar's final size do not bound the parsing work. These limits
 # do.
-_MAX_ENTRIES = 200_000
-_MAX_LISTED_DAYS = 1_000_000
+_MAX_ENTRIES = 500_000
+_MAX_LISTED_DAYS = 5_000_000
 _ADVICE = "split the file, or use --exclude for times that repeat every day or week"
 
 

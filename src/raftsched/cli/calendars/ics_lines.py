@@ -12,8 +12,8 @@ from raftsched.cli.parsing.text_files import without_undecoded
 # change. So the text of each DURATION is copied into this extra property.
 WRITTEN_DURATION = "X-WRITTEN-DURATION"
 
-_MAX_COMPONENTS = 20_000
-_MAX_VALUES = 150_000
+_MAX_COMPONENTS = 100_000
+_MAX_VALUES = 750_000
 _MAX_DEPTH = 10
 _MAX_LINES = 1_000_000
 _TIMES = "DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE|EXRULE|RECURRENCE-ID|TZOFFSETFROM|TZOFFSETTO"

@@ -18,7 +18,7 @@ NUMBER_BUT_YEAR = re.compile(r"(?<![\da-zA-Z])(?!(?:19|20)\d\d(?!\d))\d")
 START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
 
 _MAX_COLUMNS = 200
-_MAX_CELLS = 1_000_000
+_MAX_CELLS = 4_000_000
 _MAX_TITLE_LINES = 1_000
 _COMPARED_ROWS = 5
 _SHOWN_VALUES = 8

@@ -42,8 +42,7 @@ from raftsched.cli.parsing.times import is_relative
 
 LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a window as START/END with times of day"
 
-_MAX_CHARACTERS = 8_000_000
-_MAX_LINES = 200_000
+_MAX_LINES = 500_000
 # This limit allows all days of a calendar to be on one line.
 _MAX_LINE_LENGTH = 100_000
 # A holiday's name may begin with a number: "2. Weihnachtstag", "2nd day of Christmas".
@@ -114,8 +113,6 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
 
 
 def _lines(text: str) -> list[str]:
-    if len(text) > _MAX_CHARACTERS:
-        raise ValueError(f"the file has more than {_MAX_CHARACTERS:,} characters, the limit for text and CSV")
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the file has more than {_MAX_LINES:,} lines, the limit; remove the unused rows")
     lines = text.split("\n")

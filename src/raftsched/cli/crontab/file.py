@@ -13,8 +13,9 @@ from raftsched.model.cron_dialects import weekday_warning
 
 DIALECTS = ("debian", "cronie", "busybox")
 
-_MAX_LINES = 20_000
-_MAX_SETTINGS_MIB = 32
+# This limit allows a file of 1 MiB that is full of the shortest entry, `@daily x`.
+_MAX_LINES = 120_000
+_MAX_SETTINGS_MIB = 128
 # A setting takes about this much memory besides its text.
 _SETTING_BYTES = 50
 

@@ -62,22 +62,22 @@ def test_a_printed_calendar_reads_back(days: set[date], starts: set[datetime]) -
 @pytest.mark.parametrize(
     ("head", "part", "times", "cause"),
     [
-        ("", "2030-12-24 ", 800_000, "8,000,000 characters"),
-        ("", "2030-12-24\n", 200_001, "200,000 lines"),
+        ("", "2030-12-24\n", 500_001, "500,000 lines"),
         ("", "2030-12-24,", 10_000, "100,000 characters"),
-        ("date" + ",x" * 199 + "\n", "2030-12-24\n", 5_000, "1,000,000 cells"),
-        ("BEGIN:VCALENDAR\n", "BEGIN:VEVENT\nEND:VEVENT\n", 20_001, "20,000 events"),
+        ("date" + ",x" * 199 + "\n", "2030-12-24\n", 20_000, "4,000,000 cells"),
+        ("BEGIN:VCALENDAR\n", "BEGIN:VEVENT\nEND:VEVENT\n", 100_001, "100,000 events"),
         ("BEGIN:VCALENDAR\n", "BEGIN:VEVENT\n", 11, "10 components within each other"),
-        ("BEGIN:VCALENDAR\n", "RDATE:" + "20301224," * 999 + "\n", 151, "150,000 values"),
+        ("BEGIN:VCALENDAR\n", "RDATE:" + "20301224," * 999 + "\n", 751, "750,000 values"),
     ],
-    ids=["size", "lines", "line length", "cells", "events", "nesting", "values"],
+    ids=["lines", "line length", "cells", "events", "nesting", "values"],
 )
 def test_a_file_past_a_limit_is_refused(head: str, part: str, times: int, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         read(head + part * times + ("END:VCALENDAR" if head.startswith("BEGIN") else ""))
 
 
-def test_ranges_that_repeat_each_other_are_bounded() -> None:
+def test_ranges_that_repeat_each_other_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.cli.calendars.content._MAX_LISTED_DAYS", 1_000_000)
     with pytest.raises(ValueError, match="1,000,000 listed days"):
         read("".join(f"2030-01-01/2042-01-01 break no {number}\n" for number in range(300)))
 

@@ -200,7 +200,7 @@ def test_the_printed_text_of_an_entry_reads_back(words: list[str], system: bool)
 
 
 def test_a_file_past_a_limit_is_refused_as_a_whole() -> None:
-    with pytest.raises(ValueError, match="20,000 lines"):
-        parse_crontab(b"@daily x\n" * 20_001, system=False)
-    with pytest.raises(ValueError, match="32 MiB at line 337"):
-        parse_crontab(b"A=%s\n" % (b"x" * 100_000) + b"@daily x\n" * 1_000, system=False)
+    with pytest.raises(ValueError, match="120,000 lines"):
+        parse_crontab(b"@daily x\n" * 120_001, system=False)
+    with pytest.raises(ValueError, match="128 MiB at line 1343"):
+        parse_crontab(b"A=%s\n" % (b"x" * 100_000) + b"@daily x\n" * 2_000, system=False)
