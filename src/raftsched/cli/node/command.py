@@ -24,7 +24,7 @@ from raftsched.cli.node.settings import (
     node_config,
     read_settings_file,
 )
-from raftsched.cli.node.variables import option_variables, unknown_variables
+from raftsched.cli.node.variables import option_variables, unknown_variables, usable_variables
 from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, Keyword, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
@@ -180,15 +180,18 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
                 raise SettingsError("--peer names the same node twice")
             of_options = option_variables(node)
             variables = {name: text for name, text in os.environ.items() if name not in of_options}
-            from_file = read_settings_file(config_file, variables)
-            settings = combine({**options, "peers": dict(peers)}, from_file)
+            given = {**options, "peers": dict(peers)}
+            variables, warnings = usable_variables(
+                variables, lambda some: node_config(combine(given, read_settings_file(config_file, some)))
+            )
+            settings = combine(given, read_settings_file(config_file, variables))
             config = node_config(settings)
         except SettingsError as error:
             is_of_file = config_file and error.setting and options.get(error.setting) is None
             raise Failure(f"{config_file}: {error}" if is_of_file else str(error), exit_code=USAGE) from error
         level = settings.get("log_level", "info").upper()
         configure_logging(settings.get("log_format", "text"), level, node=config.node_id)
-        for warning in unknown_variables(os.environ, node):
+        for warning in (*warnings, *unknown_variables(os.environ, node)):
             logger.warning("%s", warning)
         try:
             with claimed(config.data_dir, config.node_id, config.cluster_id):

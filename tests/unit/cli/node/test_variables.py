@@ -61,9 +61,17 @@ def test_variables_of_every_kind_override_single_keys_of_the_file(started: list[
 @pytest.mark.parametrize(
     "name", ["RETENTION_MAX_AGE", "DISK_RESERVE", "LOG_KEEP_ENTRIES", "ROUTES", "ALERTS_SMTP_USER"]
 )
-def test_a_wrong_variable_is_named(name: str) -> None:
-    result = run(**{name: "?"})
-    assert (result.exit_code, f"RAFTSCHED_{name}" in result.stderr) == (2, True)
+def test_an_invalid_variable_is_ignored_with_a_warning(
+    name: str, started: list[NodeConfig], caplog: pytest.LogCaptureFixture
+) -> None:
+    assert run(**{name: "?"}, RETENTION_AUDIT_RECORDS="7000").exit_code == 0
+    assert [message.split()[2] for message in caplog.messages] == [f"RAFTSCHED_{name}"]
+    assert started[0].retention.audit_records == 7_000
+
+
+@pytest.mark.parametrize("name", ["TLS_REQUIRE_CLIENT_CERTIFICATE", "AUTH_ENFORCE", "CLUSTER_SECRET_FILE"])
+def test_an_invalid_security_variable_stops_the_node(name: str) -> None:
+    assert run(**{name: "?"}).exit_code == 2
 
 
 def test_every_option_corresponds_to_a_key_with_a_variable() -> None:
