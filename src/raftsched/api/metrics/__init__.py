@@ -1,1 +1,1 @@
-"""The Prometheus metrics of a node. `scrape.py` is the entry point, and docs/operating/metrics.md lists each metric."""
+"""The Prometheus metrics of a node. `scrape.py` is the entry point, and docs/reference/metrics.md lists each metric."""

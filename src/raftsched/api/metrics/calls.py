@@ -40,6 +40,8 @@ class CallMeters:
             self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
 
     def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
-        yield counters("rpcs_total", "Completed calls.", ["code"], self._by_code)
+        yield counters("rpcs_total", "Completed gRPC and REST calls, excluding streams.", ["code"], self._by_code)
         durations = read(self._durations, int(monotonic() * 1000))
-        yield histograms("rpc_seconds", "The latency of calls.", ["method", "code"], durations)
+        yield histograms(
+            "rpc_seconds", "The latency of gRPC and REST calls, excluding streams.", ["method", "code"], durations
+        )

@@ -35,20 +35,49 @@ def events(metrics: JobMetrics, now_ms: int, read: Reader) -> Iterator[Metric]:
     """Yields the counters and histograms of occurrences, attempts and leases."""
     by_outcome, occurrences = ["namespace", "outcome", "reason"], metrics.occurrences.read(now_ms)
     counted = read(metrics.occurrences, now_ms)
-    yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, counted)
+    yield counters(
+        "occurrences_total",
+        "Scheduled runs, by outcome: succeeded, dead_letter, cancelled, or skipped with a reason.",
+        by_outcome,
+        counted,
+    )
     yield gauges(
         "last_occurrence_timestamp_seconds",
-        "The time of the latest skip or dead letter.",
+        "The time of the latest skip or dead letter. Aggregate it with max, not sum.",
         by_outcome,
         {key: one.last_ms / 1000 for key, one in occurrences.items() if key[1] in ("skipped", "dead_letter")},
     )
     by_handler = ["handler", "queue", "outcome"]
     for build, name, text, labels, meter in (
-        (counters, "executions_finished_total", "Attempts that have ended.", by_handler, metrics.finished),
-        (histograms, "execution_duration_seconds", "The length of attempts.", by_handler, metrics.durations),
-        (histograms, "start_delay_seconds", "The time from due to first lease.", ["queue"], metrics.start_delays),
-        (counters, "leases_lost_total", "Executions that lost their worker.", ["namespace"], metrics.leases_lost),
-        (counters, "stale_results_total", "Results refused for an old token.", ["namespace"], metrics.stale_results),
+        (
+            counters,
+            "executions_finished_total",
+            "Finished attempts, by outcome: succeeded, failed, timed_out or snoozed.",
+            by_handler,
+            metrics.finished,
+        ),
+        (histograms, "execution_duration_seconds", "The duration of attempts.", by_handler, metrics.durations),
+        (
+            histograms,
+            "start_delay_seconds",
+            "The time from a run's due time, including jitter, to its first lease.",
+            ["queue"],
+            metrics.start_delays,
+        ),
+        (
+            counters,
+            "leases_lost_total",
+            "Executions whose worker died or was disconnected.",
+            ["namespace"],
+            metrics.leases_lost,
+        ),
+        (
+            counters,
+            "stale_results_total",
+            "Results that were refused because their lease had already ended.",
+            ["namespace"],
+            metrics.stale_results,
+        ),
     ):
         yield build(name, text, labels, read(meter, now_ms))
 
@@ -65,8 +94,13 @@ def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
         ready[OTHER,] = ready.get((OTHER,), 0) + max(0, figures.total_ready - sum(ready.values()))
     if len(waiting) > MAX_QUEUES:
         oldest_s.setdefault((OTHER,), figures.stats(waiting[MAX_QUEUES]).oldest_ready_age_ms / 1000)
-    yield gauges("queue_ready", "Executions and due jobs that wait for a worker.", ["queue"], ready)
-    yield gauges("queue_oldest_ready_seconds", "The longest wait for a worker.", ["queue"], oldest_s)
+    yield gauges(
+        "queue_ready",
+        "Executions and due jobs that wait for a worker. Excludes those that wait for their time or a backoff.",
+        ["queue"],
+        ready,
+    )
+    yield gauges("queue_oldest_ready_seconds", "The longest current wait for a worker.", ["queue"], oldest_s)
     workers = {key: one.workers for key, one in shown.items()}
     yield gauges("queue_workers", "Workers that serve the queue.", ["queue"], workers)
     yield gauges("queue_paused", "1 for a paused queue.", ["queue"], {key: 1 for key in shown if shown[key].pause})
@@ -102,7 +136,11 @@ def watched(view: View, now_ms: int) -> Iterator[Metric]:
     """Yields the last success and the next run of up to MAX_JOBS individual jobs."""
     jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MAX_JOBS)
     for name, text, times_ms in (
-        ("last_success", "The time of the job's last success.", [job.last_success_ms for job in jobs]),
+        (
+            "last_success",
+            "The time of the job's last success since it got the label raftsched/metrics=true.",
+            [job.last_success_ms for job in jobs],
+        ),
         ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),
         ("awaited_run", "The job's first scheduled time since its last success.", [job.awaited_ms for job in jobs]),
     ):

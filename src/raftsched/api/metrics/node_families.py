@@ -17,13 +17,17 @@ def consensus(vitals: Vitals) -> Iterator[Metric]:
     yield gauge("is_leader", "1 if the node leads.", view.leader_id == view.node_id)
     yield counter("leader_changes_total", "Times that the node has found a new leader.", vitals.leader_changes)
     yield gauge("members", "Voting members of the cluster.", len(voters))
-    yield gauge("members_connected", "Voters that the node reaches.", sum(peer.connected for peer in voters))
+    yield gauge(
+        "members_connected",
+        "Voters that the node is connected to, including itself.",
+        sum(peer.connected for peer in voters),
+    )
     yield gauge("applied_index", "The last Raft entry that the node has applied.", view.applied_index)
     yield gauge("commit_index", "The last Raft entry known to be committed.", view.commit_index)
     yield gauge("proposals_pending", "Commands of the node that wait for a result.", vitals.proposals_pending)
     yield gauges(
         "peer_round_trip_seconds",
-        "The time that a peer last took to respond to the leader.",
+        "The time that a peer last took to respond to the leader. Only the leader reports it.",
         ["peer"],
         {(str(peer),): took_s for peer, took_s in vitals.round_trips_s.items()},
     )
@@ -31,8 +35,8 @@ def consensus(vitals: Vitals) -> Iterator[Metric]:
 
 
 def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
-    yield histograms("log_fsync_seconds", "The time of a synced write to the log.", [], {(): vitals.log_flushes})
-    yield histograms("state_commit_seconds", "The time of a commit of the state.", [], {(): store.commits})
+    yield histograms("log_fsync_seconds", "The duration of a synced write to the log.", [], {(): vitals.log_flushes})
+    yield histograms("state_commit_seconds", "The duration of a synced commit of the state.", [], {(): store.commits})
     free, room, reserve = vitals.disk or (None, None, None)
     yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
     yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
@@ -48,7 +52,7 @@ def setup(vitals: Vitals) -> Iterator[Metric]:
     )
     yield gauges(
         "certificate_expiry_timestamp_seconds",
-        "The time at which a certificate in use expires.",
+        "The expiry time of each certificate in use: `node`, `authority` (the CA) or `http`.",
         ["use"],
         {(one.use,): one.expires_ms / 1000 for one in vitals.certificates},
     )

@@ -166,8 +166,8 @@ def test_a_node_without_a_quorum_omits_its_stale_state(node: Node) -> None:
 
 def test_the_manual_lists_exactly_the_metrics_and_the_rules_use_no_others(node: Node) -> None:
     names = set(re.findall(r"^# TYPE raftsched_(\w+)", text_of(node), re.MULTILINE))
-    cells = re.findall(r"^\| (`[^|]+)", (ROOT / "docs/operating/metrics.md").read_text(), re.MULTILINE)
-    assert set(re.findall(r"\w+", " ".join(cells))) == names
+    listed = re.findall(r"^\| `raftsched_(\w+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.MULTILINE)
+    assert set(listed) == names
     used = re.findall(r"raftsched_(\w+)", (ROOT / "cluster/monitoring/alerts.yml").read_text())
     assert {name.removesuffix("_bucket") for name in used} <= names
 
