@@ -13,7 +13,7 @@ app = Worker(queues=["statistics"])
 
 @app.handler("statistics.daily")
 def compute(ctx: Context) -> None:
-    # Take the day from the scheduled time, not from the clock: a backfilled run comes long after its time.
+    # Take the day from the scheduled time, not from the clock: a backfilled run starts long after that day.
     print("statistics for", ctx.scheduled_for.date())
 
 
@@ -25,11 +25,11 @@ async def main() -> None:
         while backfill.state is BackfillState.RUNNING:
             await asyncio.sleep(0.1)
             backfill = await client.get_backfill(backfill.id)
-        # Every day has fired now, but the last may still be running.
+        # The runs for all three days have been created now, but the last one may still be running.
         await client.wait_result(job)
 
         again = await client.preview_backfill(job.id, START, END)
-        print(f"a second backfill would leave out {again.passed_over} of {again.total} days")
+        print(f"a second backfill would skip {again.passed_over} of {again.total} days")
         await client.delete(job.id)
     app.stop()
     await worker
@@ -42,4 +42,4 @@ if __name__ == "__main__":
 # statistics for 2025-03-01
 # statistics for 2025-03-02
 # statistics for 2025-03-03
-# a second backfill would leave out 3 of 3 days
+# a second backfill would skip 3 of 3 days

@@ -29,7 +29,7 @@ def book(ctx: Context) -> None:
             books.execute("UPDATE account SET balance = balance + ?", [payment["amount"]])
     print(f"attempt {ctx.attempt}:", "booked" if is_new else "already booked")
     if ctx.attempt == 1:
-        # This stands for a crash at the worst moment: after the commit, before the cluster hears of it.
+        # This simulates a crash at the worst moment: after the commit, but before the result reaches the cluster.
         raise RetryAfter(0.1)
 
 

@@ -1,6 +1,7 @@
-"""Fan-out to 2,000 children and a sum of their results, on a worker with a single slot.
+"""Fan-out and fan-in: 2,000 child jobs and the sum of their results, on a worker that runs one job at a time.
 
-The parent waits for nobody. It sends the children and a tree of sums that depend on them, and ends.
+The parent does not wait for its children, which would block the worker. It sends the children and a tree of jobs that
+depend on them and add up their results. Then it returns.
 """
 
 import asyncio
@@ -8,7 +9,7 @@ import asyncio
 from raftsched.client import Worker, current_context
 
 app = Worker(queues=["squares"], concurrency=1)
-# A job can depend on at most so many others.
+# The maximum number of jobs that one job can depend on.
 WIDTH = 500
 
 
@@ -26,8 +27,8 @@ async def add_up() -> int:
 
 @app.task
 async def sum_of_squares(count: int) -> int:
-    """Returns the id of the job that will have the sum."""
-    # With request ids, a second attempt of this parent gets the same children.
+    """Returns the id of the job whose result will be the sum."""
+    # Request ids make the sends idempotent, so a retry of this parent creates no duplicate children.
     key = current_context().idempotency_key
     sent = await app.asend_many((square.prepare(number) for number in range(count)), request_id=key)
     while len(sent) > 1:

@@ -1,4 +1,4 @@
-"""A nightly report on weekdays, with a calendar that leaves out the holidays."""
+"""A nightly report on weekdays, with a calendar that excludes holidays."""
 
 import asyncio
 from datetime import date, datetime
@@ -33,7 +33,7 @@ async def main() -> None:
             print(f"will run on {tick.astimezone(BERLIN):%a %d %b at %H:%M}")
 
         job = await client.create_spec(REPORT)
-        # A trigger tries the job without waiting for the night.
+        # A trigger runs the job now, outside its schedule.
         result = await client.wait_result(await client.trigger(job.id))
         print(result.decode())
         await client.delete(job.id)

@@ -29,10 +29,10 @@ async def main() -> None:
             print("the job has failed")
 
         mail_server_is_up.set()
-        async for letter in client.dead_letters(linearizable=True):
-            if letter.execution.job_id == job.id:
-                print("replaying after", letter.execution.error.splitlines()[0])
-                await client.replay([letter.execution.id])
+        async for dead_letter in client.dead_letters(linearizable=True):
+            if dead_letter.execution.job_id == job.id:
+                print("replaying after", dead_letter.execution.error.splitlines()[0])
+                await client.replay([dead_letter.execution.id])
         result = await client.wait_result(job)
         print(result.decode())
     app.stop()

@@ -1,4 +1,4 @@
-"""A web application that answers at once and leaves the slow work to a job.
+"""A web application that responds at once, and does the slow work in a background job.
 
 The application is plain WSGI, so it needs no framework. A Flask or Django view makes the same two calls.
 """
@@ -26,7 +26,7 @@ def build(ctx: Context) -> str:
 def respond(request: WSGIEnvironment) -> tuple[str, str]:
     match request["REQUEST_METHOD"], request["PATH_INFO"].strip("/").split("/"):
         case "POST", ["exports", table]:
-            # The caller's key becomes the request id, so a repeated POST gives the same job.
+            # The Idempotency-Key header becomes the request id, so a repeated POST returns the same job.
             key = request.get("HTTP_IDEMPOTENCY_KEY")
             job = client.create("exports.build", payload=table, queue="exports", request_id=key)
             return "202 Accepted", f"/results/{job.id}"
@@ -50,7 +50,7 @@ def web(request: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
 
 
 def browse(port: int) -> None:
-    """Plays a user who clicks twice, then fetches the result."""
+    """Simulates a user who clicks twice, then fetches the result."""
     headers = {"Idempotency-Key": str(uuid.uuid4())}
 
     def send(method: str, path: str) -> str:

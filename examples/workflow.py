@@ -1,4 +1,4 @@
-"""A workflow: two jobs fetch orders side by side, and a third adds up their results."""
+"""A workflow: two jobs fetch orders in parallel, and a third adds up their results."""
 
 import asyncio
 import json
@@ -26,7 +26,7 @@ async def total(ctx: Context) -> dict[str, int]:
 
 async def main() -> None:
     worker = asyncio.create_task(app.serve())
-    # The roots run now. With the same cron on both, the whole graph would run at every tick.
+    # The two fetch steps run now. If both had the same cron schedule, the whole workflow would run on that schedule.
     nodes = [
         Node("north", JobSpec("orders.fetch", payload="north", queue="orders")),
         Node("south", JobSpec("orders.fetch", payload="south", queue="orders")),

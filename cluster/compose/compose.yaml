@@ -31,11 +31,11 @@ x-settings: &settings
   RAFTSCHED_AUTH_ADMIN_TOKEN_FILE: /etc/raftsched/node/admin.token
   RAFTSCHED_AUTH_ENFORCE: "true"
   RAFTSCHED_HTTP_LISTEN: 0.0.0.0:8100
-  # The ports are published on loopback alone.
+  # HTTP without TLS is acceptable here, because the ports are published only on the host's loopback address.
   RAFTSCHED_HTTP_INSECURE: "true"
 
 services:
-  # Makes the secrets at the first start, and keeps them from then on.
+  # Generates the secrets at the first start. Later starts keep the existing files.
   secrets:
     <<: *container
     pull_policy: build
@@ -68,7 +68,7 @@ services:
     ports: ["127.0.0.1:7103:7100", "127.0.0.1:8103:8100"]
     volumes: ["data-3:/var/lib/raftsched", "node-secrets:/etc/raftsched/node:ro"]
 
-  # Gives the workers' token its role.
+  # Grants the role `worker` to the generated worker token.
   worker-token:
     <<: *container
     command: [token, create, workers, --role=worker, --queue=*, --from-file=/etc/raftsched/worker/worker.token, --replace]

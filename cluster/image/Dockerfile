@@ -1,4 +1,4 @@
-# The image of nodes, commands and workers. In the root of a clone:
+# One image for nodes, workers and the command line. Build it in the root of a clone:
 #   docker build --file cluster/image/Dockerfile --tag localhost/raftsched:0.4.0 .
 FROM python:3.11-slim-bookworm AS build
 WORKDIR /source
@@ -8,7 +8,7 @@ COPY src src
 RUN python -m venv /opt/raftsched && /opt/raftsched/bin/pip install --no-cache-dir --constraint constraints.txt .
 
 FROM python:3.11-slim-bookworm
-# A new volume of Docker takes the owner of the directory that it covers.
+# The mount points are created here, because a new Docker volume inherits the owner of its mount point.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /nonexistent raftsched \
     && install -d -o raftsched -g raftsched -m 0700 /var/lib/raftsched /etc/raftsched/node /etc/raftsched/worker
 COPY --from=build /opt/raftsched /opt/raftsched

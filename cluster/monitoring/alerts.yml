@@ -1,7 +1,8 @@
-# Alert rules for Prometheus. Each cluster needs a scrape job of its own, whose name begins with "raftsched".
+# Alert rules for Prometheus. Each cluster needs a separate scrape job, whose name begins with "raftsched".
 #
-# A restart must not silence an alert. A rule about a node therefore takes that node's last values. A rule about the
-# state takes the last values only while no node serves, which the absence of raftsched_jobs shows.
+# A node's restart must not silence an alert. A rule about a node therefore uses that node's last values. A rule about
+# the cluster's state falls back to the last values only while no node is serving. It detects that case by the absence
+# of raftsched_jobs, which every serving node exports.
 groups:
   - name: raftsched-cluster
     rules:
@@ -80,14 +81,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "More than 1 % of the calls fail through no fault of their callers."
+          summary: "More than 1 % of the calls fail with server-side errors."
           description: "Read the reasons in the nodes' logs."
 
       - alert: RaftschedDiverged
         expr: last_over_time(raftsched_diverged[10m]) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The state of {{ $labels.instance }} is damaged."
+          summary: "The state of {{ $labels.instance }} is corrupt."
           description: "Stop the node and run `raftsched repair`; see docs/operating/corruption.md."
 
       - alert: RaftschedClockOff
@@ -103,7 +104,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 30 days."
-          description: "Renew the certificate; see docs/operating/tls.md."
+          description: "Rotate the certificate; see docs/operating/tls.md."
 
   - name: raftsched-jobs
     rules:
@@ -170,7 +171,7 @@ groups:
           description: "Find the jobs in the dashboard; see docs/missed-and-overlapping-runs.md."
 
       - alert: RaftschedNewDeadLetters
-        # The stored count shows the dead letters of a node that died before its next scrape.
+        # The second condition uses the replicated count, in case the node that counted the event died before a scrape.
         expr: |
           time() - max by (job, namespace) (
             max_over_time(raftsched_last_occurrence_timestamp_seconds{outcome="dead_letter"}[15m])
@@ -179,7 +180,7 @@ groups:
           > max by (job, namespace) (max_over_time(raftsched_dead_letters[10m] offset 15m))
         labels: {severity: warning}
         annotations:
-          summary: "Executions in the namespace {{ $labels.namespace }} have failed for good."
+          summary: "Executions in the namespace {{ $labels.namespace }} have failed permanently."
           description: "Run `raftsched dead-letter list`."
 
       - alert: RaftschedJobSilent

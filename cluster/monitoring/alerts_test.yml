@@ -1,4 +1,5 @@
-# Run with `promtool test rules alerts_test.yml`. Each alert is quiet, then fires, then clears. A value lasts a minute.
+# Run with `promtool test rules alerts_test.yml`. Each alert is inactive, then fires, then clears.
+# The input series have one sample per minute.
 rule_files: [alerts.yml]
 tests:
   - name: RaftschedNoLeader

@@ -6,7 +6,7 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: raftsched
     static_configs:
-      # The HTTP port of every node, never a load balancer.
+      # List the HTTP port of every node. Do not scrape through a load balancer.
       - targets: ["127.0.0.1:8101", "127.0.0.1:8102", "127.0.0.1:8103"]
     # Nodes on other machines need TLS and the read token:
     # scheme: https

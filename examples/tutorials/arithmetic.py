@@ -1,4 +1,4 @@
-"""Adds two numbers. Start `raftsched worker arithmetic:app`, and call `add.send(4, 4).result()` in a shell."""
+"""Adds two numbers. Start `raftsched worker arithmetic:app`, and call `add.send(4, 4).result()` in Python."""
 
 from raftsched.client import Worker
 

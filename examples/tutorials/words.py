@@ -1,4 +1,4 @@
-"""Counts a page's words. Start `raftsched worker words:app`, and call `count.send("https://...")` in a shell."""
+"""Counts a page's words. Start `raftsched worker words:app`, and call `count.send("https://...")` in Python."""
 
 from urllib.request import urlopen
 

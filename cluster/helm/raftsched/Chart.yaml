@@ -4,5 +4,5 @@ description: A distributed job scheduler that needs no database, broker or ZooKe
 type: application
 version: 0.4.0
 appVersion: 0.4.0
-# A node's id is its pod's index, counted from 1.
+# A node's id is its pod's index, counted from 1. That needs StatefulSet start ordinals and the pod index label.
 kubeVersion: ">=1.28.0-0"

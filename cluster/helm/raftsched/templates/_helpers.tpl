@@ -1,4 +1,4 @@
-{{/* The common beginning of all names. It leaves room for the suffixes that controllers add. */}}
+{{/* The prefix of all object names. It is truncated, so that the suffixes that controllers add still fit. */}}
 {{- define "raftsched.name" -}}
 {{- ternary .Release.Name (printf "%s-raftsched" .Release.Name) (contains "raftsched" .Release.Name) | trunc 40 | trimSuffix "-" -}}
 {{- end }}
@@ -11,14 +11,14 @@
 {{- .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion -}}
 {{- end }}
 
-{{/* Takes the root context and the component. */}}
+{{/* The labels of an object. Arguments: the root context and the component's name. */}}
 {{- define "raftsched.labels" -}}
 app.kubernetes.io/name: raftsched
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
-{{/* Takes the root context and a format, which gets each node's id and address. */}}
+{{/* Lists all nodes. Arguments: the root context, and a printf format that gets each node's id and address. */}}
 {{- define "raftsched.eachNode" -}}
 {{- $root := first . }}
 {{- $name := include "raftsched.name" $root }}
@@ -30,7 +30,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- join " " $all }}
 {{- end }}
 
-{{/* The variables of a command or worker, as a map. Takes the root context and the token's key. */}}
+{{/* The environment of a command or worker, as a map. Arguments: the root context and the token's Secret key. */}}
 {{- define "raftsched.callerEnv" -}}
 RAFTSCHED_NODES: {{ include "raftsched.eachNode" (list (first .) "%[2]s") | quote }}
 RAFTSCHED_TOKEN_FILE: /etc/raftsched/secrets/{{ last . }}
@@ -39,7 +39,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* Takes the chart's variables as YAML, and the user's map, which overrides them. */}}
+{{/* A container's env list. Arguments: the chart's variables as YAML, and the user's map, which overrides them. */}}
 {{- define "raftsched.env" -}}
 {{- range $name, $value := mergeOverwrite (fromYaml (first .)) (last .) }}
 {{- /* Helm reads numbers as floats, and would print a million as 1e+06. */}}
@@ -47,7 +47,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* Takes the root context, then the keys of the secrets and the TLS files that the pod may read. */}}
+{{/* A pod's volumes. Arguments: the root context, then the Secret keys and the TLS files that the pod may read. */}}
 {{- define "raftsched.volumes" -}}
 {{- $root := first . -}}
 - name: secrets
@@ -77,7 +77,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* Takes the root context and the values of nodes or workers. */}}
+{{/* The common part of a pod spec. Arguments: the root context, and .Values.nodes or .Values.workers. */}}
 {{- define "raftsched.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false

@@ -33,10 +33,10 @@ spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ $nodes.replicas }}
   ordinals: {start: 1}
-  # No node is ready without the others, so all start at once. Updates still replace one pod at a time.
+  # No node becomes ready without a quorum, so all pods must start at once. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  # Gives clients and workers time to find a new pod before the next one goes.
+  # Gives clients and workers time to reconnect to a new pod before the next pod is replaced.
   minReadySeconds: 10
   selector:
     matchLabels: {{- $labels | nindent 6 }}
@@ -73,19 +73,19 @@ spec:
             - {name: grpc, containerPort: 7100}
             - {name: http, containerPort: 8100}
             - {name: peer, containerPort: 17100}
-          # A node checks its whole state before it answers.
+          # Startup can take long, because a node checks its stored state before it responds.
           startupProbe:
             httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 900
-          # This probe holds without a quorum, which no restart would bring back.
+          # This probe passes even without a quorum, because a restart would not restore the quorum.
           livenessProbe:
             httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # This probe holds once the node has caught up, so an update never leaves the cluster without a majority.
+          # This probe passes only once the node has caught up, so a rolling update always keeps a majority.
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
             periodSeconds: 2

@@ -7,7 +7,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
   annotations:
-    # The volumes outlive the release, and hold the hash of the workers' token.
+    # Keep the Secret after an uninstall, because the volumes remain and contain the hash of the workers' token.
     helm.sh/resource-policy: keep
 type: Opaque
 data:

@@ -1,5 +1,5 @@
 {{- $name := include "raftsched.name" . }}
-# Gives each node its name. Nodes must find each other before any of them is ready.
+# Gives each node a DNS name, even before it is ready: nodes must reach each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - {name: grpc, port: 7100, targetPort: grpc}
     - {name: peer, port: 17100, targetPort: peer}
 ---
-# Leads to any ready node.
+# One address that leads to any ready node.
 apiVersion: v1
 kind: Service
 metadata:

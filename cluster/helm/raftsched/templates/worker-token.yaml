@@ -1,6 +1,6 @@
 {{- $labels := include "raftsched.labels" (list . "worker-token") }}
-# Gives the workers' token its role, so that no worker's pod needs the admin's token. It is no hook, since
-# `helm --wait` would wait for the workers first.
+# Grants the role `worker` to the workers' token, so that no worker pod needs the admin token. This Job is not a Helm
+# hook: `helm --wait` would run a hook only after the workers are ready, and they cannot start without the grant.
 apiVersion: batch/v1
 kind: Job
 metadata:

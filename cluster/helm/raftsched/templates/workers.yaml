@@ -8,7 +8,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   replicas: {{ $workers.replicas }}
-  # Workers have no port to probe. A worker that cannot start ends within this time, and holds the update up.
+  # Workers have no port to probe. A worker that cannot start exits within this time, which stops the rollout.
   minReadySeconds: 10
   selector:
     matchLabels: {{- $labels | nindent 6 }}
