@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from functools import cache, partial
 from types import UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
 
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
@@ -25,7 +25,7 @@ def from_message(value_class: type[T], message: Message, /, **overrides: Any) ->
     `overrides` supplies field values directly. A field that is in neither the message nor `overrides` keeps its
     default. A field of type `X | None` becomes None if it is unset; a plain scalar counts as unset if it is 0 or empty.
     """
-    readers = _field_readers(value_class, message.DESCRIPTOR, tuple(overrides))
+    readers = _field_readers(cast("type", value_class), message.DESCRIPTOR, tuple(overrides))
     return value_class(**{name: read(message) for name, read in readers.items()}, **overrides)
 
 
