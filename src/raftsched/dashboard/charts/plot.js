@@ -16,10 +16,10 @@ export function ceiling(value) {
 
 /**
  * @param {string} summary the chart in words @param {number} top the value at the upper edge
- * @param {string[]} labels spread evenly along the bottom @param {import("../lib/dom.js").Child} marks
+ * @param {string[]} labels spread evenly along the bottom @param {import("../lib/dom.js").Child} shapes
  * @param {{tone?: import("../ui/layout.js").Tone, format?: (value: number) => string}} [style]
  */
-export function plot(summary, top, labels, marks, { tone = "busy", format = roughly } = {}) {
+export function plot(summary, top, labels, shapes, { tone = "busy", format = roughly } = {}) {
   return h(
     "div.plot",
     { class: tone, role: "img", "aria-label": summary },
@@ -32,7 +32,7 @@ export function plot(summary, top, labels, marks, { tone = "busy", format = roug
       "svg",
       { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
       h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
-      marks,
+      shapes,
     ),
     h(
       "div.labels",

@@ -89,7 +89,7 @@ function lengths(day, title, kind) {
 function chart({ stepMs, startMs }, summary, top, bars, style) {
   const slots = DAY_MS / stepMs;
   const width = 100 / slots;
-  const marks = bars.map(({ value, peak, text }, at) => {
+  const shapes = bars.map(({ value, peak, text }, at) => {
     const slot = slots - bars.length + at;
     /** @param {number | undefined} amount @param {string} [shade] */
     const bar = (amount, shade) => {
@@ -100,5 +100,5 @@ function chart({ stepMs, startMs }, summary, top, bars, style) {
     return [bar(peak, "pale"), bar(value), h("rect.slot", { x: slot * width, width, height: 100 }, hint)];
   });
   const labels = [0, 0.25, 0.5, 0.75].map((fraction) => clock(startMs + fraction * DAY_MS));
-  return [h("p", {}, summary), plot(summary, top, [...labels, "now"], marks, style)];
+  return [h("p", {}, summary), plot(summary, top, [...labels, "now"], shapes, style)];
 }
