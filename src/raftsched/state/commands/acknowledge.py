@@ -1,8 +1,8 @@
 """Applies Started, Ack and Release: a worker's reports that leased executions have started, succeeded or been returned.
 
 Each report carries the fencing token of its lease. If the token is no longer valid, the report is stale and changes
-nothing. Repeating a report is harmless. Executions are processed in groups that share a state, and are stored together;
-failures are in fail.py.
+nothing. Repeating a report is harmless. Executions that are in the same state are read, changed and stored together, as
+one `Group`. Reports of failures are applied in fail.py.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -29,7 +29,8 @@ from raftsched.store.executions.groups import Group
 # The most executions that one command may report. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 20_000
 
-# An execution in one of these states, under the same token, shows that a Started report is a duplicate or overtaken.
+# A Started report for an execution in one of these states, under the same token, is not stale. It is a duplicate, or it
+# arrived after the Ack.
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 
@@ -196,7 +197,10 @@ class _BlockPositions:
         return groups.picked(values, self._positions_of(ids))
 
     def times_of(self, one: Group, times: bytes) -> bytes:
-        """Returns a group's packed start and end times, from a column that is parallel to the block."""
+        """Returns the group's start and end times.
+
+        `times` has a packed pair for each execution of the block, in order.
+        """
         width = columns.TIMES_BYTES
         if isinstance(one, Segment) and not self._positions:
             start = one.first - self.ids[0]

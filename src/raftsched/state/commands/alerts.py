@@ -1,8 +1,9 @@
 """Applies the commands about alerting: rules, channels, alert reports and delivery attempts.
 
-Users define rules, which say what to watch, and channels, which say where to send notifications. ReportAlerts raises
-and resolves the alerts that a node has evaluated outside the state machine. An alarm is an alert about the cluster
-itself, and has no rule. Each function raises its errors before it writes anything.
+Users define rules, which say what to watch, and channels, which say where to send notifications. A delivery is one
+notification to one channel. Some conditions, such as a job that runs too long, are evaluated by a node outside the
+state machine; ReportAlerts raises and resolves their alerts. An alert about a cluster alarm, such as a full disk, has
+no rule. Each function raises its errors before it writes anything.
 """
 
 from google.protobuf.message import DecodeError

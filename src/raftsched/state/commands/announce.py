@@ -1,8 +1,9 @@
 """Applies AnnounceMember and NoteTransfer, which add membership changes and leadership transfers to the audit trail.
 
-A Raft membership entry carries no command, so it cannot carry an audit record or a request id. The node that
-received the call therefore first proposes AnnounceMember with both. When the matching membership entry is applied, they
-are stored, even if that node has died in the meantime.
+A Raft membership entry carries no command, so it cannot carry an audit record or a request id. The node that received
+the call to add or remove a member therefore first proposes AnnounceMember with both. The announcement waits in the
+state. When the matching membership entry is applied, its record and request id are stored, even if that node has died
+in the meantime.
 """
 
 from itertools import takewhile
@@ -56,7 +57,7 @@ def apply_note_transfer(context: ApplyContext, command: command_pb2.NoteTransfer
 def record_fulfilled(context: ApplyContext, record_id: int) -> None:
     """Writes the audit record and request id of the announced change that the new membership carries out.
 
-    Raft changes one member at a time, so one `record_id` is enough.
+    `record_id` becomes the id of that audit record. One id is enough, because Raft changes one member at a time.
     """
     membership = _membership(context)
     for key, command in _pending_announcements(context):
@@ -76,7 +77,8 @@ def _membership(context: ApplyContext) -> command_pb2.Membership | None:
     try:
         return command_pb2.Membership.FromString(content) if content else None
     except DecodeError:
-        # Validating a membership entry is up to the Raft layer. The state machine only stores it.
+        # Unreadable content is no error here. The Raft layer validates membership entries, and the state machine only
+        # stores them.
         return None
 
 

@@ -1,8 +1,8 @@
 """Applies CreateBackfill and CancelBackfill. A backfill runs a recurring job for past ticks, one tick at a time.
 
-The proposer evaluates the schedule, so the command carries the ticks as a list. The Tick command then runs them
-(backfill_steps.py). It searches the job's executions for ticks that have already run, so a tick runs once however many
-backfills include it. A job has at most one running backfill.
+The state machine never evaluates a schedule, so CreateBackfill carries the ticks as a list. They are run later by Tick,
+the leader's timer command (backfill_steps.py). A backfill omits the ticks for which the job already has an execution,
+so a tick runs once however many backfills include it. A job has at most one running backfill.
 """
 
 from dataclasses import replace
@@ -79,8 +79,8 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
 def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority: int) -> int:
     """Returns the id of the backfill that was created under the command's idempotency key, or 0.
 
-    Only the fields that the API caller supplied need to be set, not the ticks. Raises IdempotencyConflict if the key
-    was used for a different request.
+    The API calls this before it computes the ticks, so `command` needs only the fields that the API's caller supplied.
+    Raises IdempotencyConflict if the key was used for a different request.
     """
     known = reader.get(reader.tables.idempotency, _idempotency_key(command)) if command.key else None
     if known is None:
@@ -102,7 +102,7 @@ def apply_cancel_backfill(context: ApplyContext, command: command_pb2.CancelBack
 def undecided_from_ms(context: ApplyContext, job_row: bytes) -> int:
     """Returns the time from which the job's own schedule has yet to run or skip ticks.
 
-    A backfill must end before it.
+    A backfill must end before that time, or it would run ticks that the schedule is going to run too.
     """
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):

@@ -4,8 +4,9 @@ A bulk action applies one operation, such as pause or replay, to every item (job
 The leader searches for the items (dispatch/bulk_loop.py) and proposes them in BulkStep commands, so replicas never
 evaluate a filter. Each item is changed by the same function as in the single-item command.
 
-Items are visited in a fixed order, and an item's rank is its position in that order. The action stores the rank that it
-has reached (`passed`), so a new leader can continue it.
+An action covers the ids up to its `newest_id`, the newest job or execution that it may change. It visits them in a
+fixed order, and an item's rank is its position in that order. The action stores the rank that it has reached
+(`passed`), so a new leader can continue it.
 """
 
 from collections.abc import Callable
@@ -104,7 +105,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
             stored.passed = rank
             if ends_jobs:
                 workflow = workflows.workflow_of(context, keys.pack_id(item))
-            # The namespace is read first, because the action may delete the job.
+            # The audit trail needs the job's namespace. It is read before the change, which may delete the job.
             reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
                 changed.append(item)
@@ -129,10 +130,11 @@ def _step_over_due_jobs(
     action: bulk_pb2.BulkAction,
     budget: Budget,
 ) -> Done:
-    """Applies a step of the second phase of a bulk cancel, which covers jobs that were due but had not fired yet.
+    """Applies a step of a bulk cancel of executions that has passed all execution ids, and now covers its due jobs.
 
-    The items are job ids. Each job is fired if it is still waiting. Then its executions that are newer than the
-    action's `newest_id` are cancelled.
+    These jobs were due when the action was previewed, but had not fired, and so had no execution to cancel. The items
+    are job ids. Each job is fired if it is still waiting. Then its executions with ids above the action's `newest_id`
+    are cancelled.
     """
     due_ms, changed = action.due_jobs.due_time.ToMilliseconds(), []
     for count, job in enumerate(command.items):
@@ -159,10 +161,10 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
 
 
 def _suppress_workflow(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
-    """Records the workflow that the action has partly ended (0 for none), and releases the previous one.
+    """Records the workflow of which the action has cancelled or deleted only some steps so far; 0 for none.
 
     The steps of that workflow are suppressed: cancelling one step must not start a downstream step that the action is
-    about to cancel too.
+    about to cancel too. If another workflow was recorded before, its suppression ends.
     """
     if (before := stored.suppressed_workflow) not in (0, workflow):
         operation_queue.begin(
@@ -195,7 +197,7 @@ def _discard(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int
 
 
 def _cancel_execution(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
-    """Cancels the execution, unless it has left the filter's states since the search.
+    """Cancels the execution, unless its state has changed since the search to one that the filter does not match.
 
     A LEASED execution is treated as started, so its worker is asked to stop it.
     """
@@ -248,7 +250,10 @@ def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAct
 
 
 def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> None:
-    """Validates the action's `due_jobs` field, if set. Raises InvalidField or NodeTooOld."""
+    """Validates `due_jobs`, the due but unfired jobs that the action covers, if set.
+
+    Raises InvalidField or NodeTooOld.
+    """
     if not action.HasField("due_jobs"):
         return
     due, field = action.due_jobs, "action.due_jobs"

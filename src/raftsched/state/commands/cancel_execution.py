@@ -53,7 +53,7 @@ def apply_cancel_execution(
 
 
 def apply_relay_cancel(context: ApplyContext, command: command_pb2.RelayCancel) -> Done:
-    """Passes the message to this node as an effect. Writes nothing."""
+    """Passes the message to the local node through `context.effects`, the entry's notifications. Writes nothing."""
     context.effects.cancels_relayed.append(command)
     return Done()
 

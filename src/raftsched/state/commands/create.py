@@ -37,8 +37,9 @@ def apply_create_jobs(
 ) -> JobsCreated | KeyConflict:
     """Creates the jobs, unless the idempotency key has been used before. Raises InvalidField or NameTaken.
 
-    A declarative apply passes two more arguments. `replaced` has the ids of the jobs whose names the new jobs may take.
-    `removed` has the final state, by job id, of upstreams that retention has already removed.
+    Only the Ensure command, which implements `raftsched apply`, passes the last two arguments. `replaced` has the ids
+    of the jobs whose names the new jobs may take. `removed` has the final state, by job id, of upstreams that retention
+    has already removed.
     """
     known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
@@ -92,7 +93,7 @@ def _record_early_jitter(
     profiles: dict[int, Profile],
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
-    """Records how early jitter may fire each schedule's jobs, so that enough ticks are precomputed."""
+    """Records how long before a tick jitter may fire each schedule's jobs, so that the ticks are computed in time."""
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
         if pending is not None:

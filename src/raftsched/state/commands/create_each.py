@@ -21,7 +21,8 @@ from raftsched.store import id_columns, keys
 def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) -> CreatedEach:
     """Creates each job whose idempotency key is new.
 
-    After InvalidField, the proposer can still send the jobs singly.
+    Raises InvalidField for the whole batch if any job is invalid. The proposer can then send the jobs singly, so that
+    only the invalid request fails.
     """
     create = command.create
     count = len(create.jobs)

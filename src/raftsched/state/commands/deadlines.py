@@ -1,8 +1,9 @@
 """Applies Tick, the timer command that the leader proposes whenever `next_deadline_ms` has been reached.
 
-Tick expires worker sessions, run timeouts and start deadlines. It also advances background work by one bounded step:
-deleting a job's history, backfills, repairs after a clock rewind, assigning new cron ticks to jobs, and migrations. The
-command is unrelated to the ticks of a schedule.
+Tick expires worker sessions, run timeouts (limits on an attempt's duration) and start deadlines (limits on how late a
+run may start). It also advances background work by one bounded step: deleting a job's history, backfills, repairs after
+a clock rewind, assigning new cron ticks to jobs, and data migrations after the level has risen. The command is
+unrelated to the ticks of a schedule.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -22,9 +23,9 @@ from raftsched.v1 import worker_pb2
 
 # The most deadlines that one command processes. More would delay the commands behind it in the log.
 MAX_DEADLINES = 10_000
-# The budget of written rows for each kind of background work, such as deleting history or stepping backfills. It covers
-# about a hundred light items, or one or two heavy ones. No caller waits for this work, and thousands of items may be
-# pending.
+# The most rows that one Tick writes for each kind of background work, such as deleting history or advancing backfills.
+# That covers about a hundred deleted jobs or backfills with little to do, or one or two with much. The budget is small,
+# because no caller waits for this work and thousands of items may be pending.
 BACKGROUND_ROWS = 1_000
 # The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
 RECHECK_MS = 500
@@ -64,8 +65,8 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     """Processes up to `limit` expired deadlines of each kind, oldest first, and advances the background work.
 
     It processes fewer if they cause many writes, as the session of a worker with thousands of leased executions does.
-    Sessions and run timeouts wait for the end of a new leader's grace period, because an attempt may have succeeded in
-    time while its worker had no leader to report to.
+    Sessions and run timeouts wait for the end of a new leader's grace period, because a worker could neither send
+    heartbeats nor report a timely success while the cluster had no leader.
     """
     limit = min(command.limit, MAX_DEADLINES)
     budget = Budget(context.writer)
@@ -120,8 +121,9 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
         return
     is_silent = context.level >= levels.LEVEL_2 and context.sessions[session].renewed_ms < time_ms
     if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
-        # The worker has been silent since the timeout, so another job may have crashed it. Its next heartbeat, or the
-        # expiry of its session, will show whether the timeout is to blame.
+        # The worker has sent no heartbeat since the timeout expired, and the timeout would rule out a retry. Another
+        # job may have crashed the worker, so the decision is deferred. If a heartbeat arrives, the attempt really ran
+        # too long. If the session expires, the executions only lose their lease.
         _defer_timeout(context, session, token, value)
         return
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
@@ -135,7 +137,7 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
 
 
 def _defer_timeout(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
-    """Defers a run timeout, to a millisecond at which its key does not collide with another timeout of the block."""
+    """Defers a run timeout by RECHECK_MS, or a little more if another timeout of the block already has that time."""
     again_ms, table = context.now_ms + RECHECK_MS, context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1

@@ -2,8 +2,8 @@
 
 A handler claims a key, does its work, and completes the key with a result. A claim belongs to one lease of one
 execution, so an attempt that has lost its lease cannot claim anything. If the lease ends before the key is completed,
-the next attempt that asks gets the key. While the lease is valid the claim does not expire, however short its `keep_ms`
-is.
+the next attempt that asks gets the key. A key expires after the `keep_ms` that its claim asked for, but an uncompleted
+claim does not expire while its lease is valid.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,7 @@
 """Applies DeleteJob, which removes a job and frees its name at once.
 
-The job's history may be long, so later Tick commands remove it in bounded steps. A DELETION row in the `deadlines`
-table holds the id of the newest execution that has yet to be removed.
+The job's history may be long, so Tick, the leader's timer command, removes it later in bounded steps. Until then, the
+job has a DELETION row in the `deadlines` table, with the id of its newest execution that has yet to be removed.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -103,7 +103,8 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int) -> bool
     if gone:
         execution_keys = sorted(gone)
         removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
-        # Consecutive executions share a stored row but were read one by one, so each is charged to the budget.
+        # A command's work is limited by its count of written rows. Consecutive executions share one stored row, but
+        # were read one by one, so each is counted.
         context.writer.written_rows += len(gone)
     is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
     if is_last and backfills.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:

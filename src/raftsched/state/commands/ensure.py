@@ -1,8 +1,9 @@
-"""Applies the commands behind `apply` and the `ensure_*` calls: Ensure and SuppressJobs.
+"""Applies Ensure and SuppressJobs, the commands behind `raftsched apply` and the SDK's `ensure_*` calls.
 
-Ensure creates, updates, replaces or prunes one named resource. The API (api/apply/) plans the change from a read of the
-state, and sends a digest of that state as a guard. If the state has changed since, the command fails and the API plans
-again. The rules for replacing and pruning are in rules/replacement/.
+Ensure creates, updates, replaces or prunes one named resource: a job, workflow, calendar or limit. The API (api/apply/)
+plans the change from a read of the state, and sends a hash of what it read in the field `guard`. If that part of the
+state has changed since, the command fails and the API plans again. The rules for replacing and pruning are in
+rules/replacement/.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -32,8 +33,9 @@ HOLD_MAX_JOBS = 1_000
 
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
-    """Raises EtagMismatch if the plan is out of date, or an error of a nested command.
+    """Applies one planned change to a named resource.
 
+    Raises EtagMismatch if the plan is out of date, or the error of a command that the plan contains, such as UpdateJob.
     Writes nothing in either case.
     """
     return ensure_with(context, change, _create, pruning.prune)
@@ -87,7 +89,8 @@ def ensure_with(
 def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:
     """Records the workflow's name.
 
-    If an existing workflow is adopted under the name, also records when that happened.
+    An apply may also adopt a workflow: give the name to one that already exists. The time of that is recorded too,
+    because the workflow's id then does not show which other workflows had the name before it.
     """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
     if context.level >= levels.LEVEL_3 and not is_created and writer.get(table, key) is None:
@@ -116,9 +119,9 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
 
 
 def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) -> Sequence[int]:
-    """Creates the jobs that take the name, and retires their predecessors.
+    """Creates the jobs that take the name, and retires their predecessors, the jobs that had it until now.
 
-    Each tick belongs to exactly one of the two.
+    Each tick of a recurring schedule is run or skipped either by a predecessor or by a new job, never by both.
     """
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
@@ -137,9 +140,10 @@ def begin_after(
     processed_ms: int,
     but: Container[int] = (),
 ) -> None:
-    """Moves the new recurring jobs past `processed_ms`, up to which their predecessors have processed the ticks.
+    """Makes the new recurring jobs begin after `processed_ms`, up to which their predecessors have handled ticks.
 
-    Does nothing if `processed_ms` is 0. The jobs in `but` have taken over missed ticks, and are not moved.
+    Does nothing if `processed_ms` is 0. The jobs in `but` are not moved, because they have inherited ticks that their
+    predecessors missed, and must still catch up on them.
     """
     for job, new in zip(created, change.create.jobs, strict=True):
         if processed_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
@@ -156,10 +160,10 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
-    """Completes the new jobs whose schedule has already ended.
+    """Completes the new jobs whose schedule had already ended by the clock of the node that planned the change.
 
-    A cron job stays if it still has a tick by the replicated clock, which may lag behind the clock of the planning
-    node.
+    The replicated clock may lag behind that clock. A cron job that still has a tick by the replicated clock is not
+    completed.
     """
     for job, new in zip(created, change.create.jobs, strict=True):
         if new.schedule and change.create.schedules[new.schedule - 1].has_ended:
@@ -176,7 +180,7 @@ def _state(context: ApplyContext, job: int) -> int:
 def apply_suppress_jobs(context: ApplyContext, command: command_pb2.SuppressJobs) -> Done:
     """Suppresses the jobs that an apply is about to replace or prune; see rules/dependencies/suppression.py.
 
-    Ignores missing jobs, and jobs that already have a retirement flag. Raises InvalidField.
+    Ignores jobs that are missing, or already suppressed or retired. Raises InvalidField.
     """
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"has more than {HOLD_MAX_JOBS} jobs", field="jobs")

@@ -1,7 +1,8 @@
 """Applies Fail, a worker's report that attempts have failed or were snoozed by their handlers.
 
-Executions that failed in the same way arrive as a block and take a fast path (failed_blocks.py). The others are
-processed one by one. A report whose fencing token is no longer valid is stale, and changes nothing.
+Executions of one lease that failed in the same way arrive together as a FailedBlock, and take a fast path
+(failed_blocks.py). The others are processed one by one. A report whose fencing token is no longer valid is stale, and
+changes nothing.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,9 +1,10 @@
 """Applies Fire, which turns due occurrences into PENDING executions and moves recurring jobs to their next tick.
 
-Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This module is the fast path, which
-fires whole batches. A job whose policies need an individual decision goes to the reference path, fire_singly.py. Both
-paths must agree on which tick runs after a delay, which ticks are recorded as skipped, and which tick the job waits for
-next.
+Jobs fire oldest first. A command may instead list the jobs to fire in its field `ahead`, so that one tenant's backlog
+does not delay the others (dispatch/fire_ahead.py). This module is the fast path, which fires many jobs at once and
+collects their writes in a `Batch`. A job whose overlap or catch-up policy needs an individual decision goes to the
+reference path, fire_singly.py. Both paths must agree on which tick runs after a delay, which ticks are recorded as
+skipped, and which tick the job waits for next.
 
 Below, a profile is the interned settings that many jobs share, and a timetable gives the ticks of one schedule. Cron
 ticks are precomputed by the leader. A job that has used the last one is awaiting ticks until more arrive.
@@ -37,7 +38,8 @@ B = TypeVar("B", bound=Batch)
 
 # The most occurrences that one command fires. More would delay the commands behind it in the log.
 MAX_FIRED = 10_000
-# A Fire counts as light (cheap) if it updates at least LIGHT_FROM jobs and writes at most LIGHT_ROWS rows per job.
+# A Fire is reported as light (cheap) if it updates at least LIGHT_FROM jobs and writes at most LIGHT_ROWS rows per job.
+# The fire loop then gives its next command a higher limit.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
 _WAITING = bytes((rows.JOB_WAITING,))
@@ -82,7 +84,10 @@ def fire_with(
     batch_type: type[B],
     fire_jobs: Callable[[ApplyContext, Taken, B], None],
 ) -> Fired:
-    """Implements Fire. The last three arguments determine the order of firing, which differs between cluster levels."""
+    """Implements Fire. The last three arguments determine the order of firing, which differs between cluster levels.
+
+    `take` removes due rows from the due index, and `fire_jobs` adds their jobs to a new batch of `batch_type`.
+    """
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:
         raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
@@ -100,7 +105,8 @@ def fire_with(
     if taken.jobs:
         fire_jobs(context, taken, batch)
     _write(context, batch)
-    # The steps below may start executions of their own, whose ids come after the batch's.
+    # The batch has assigned its execution ids already, so it is written first. The calls below may create further
+    # executions, which take the following ids.
     if taken.retries:
         make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0
@@ -127,9 +133,10 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
 
 
 def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
-    """Fires jobs one by one until the command's budget is spent. Returns how many were put back into the due index.
+    """Fires jobs one by one, until the command has written as many rows as it may.
 
-    Each item of `jobs` is a job's key in the due index, its job key and its row.
+    Puts the remaining jobs back into the due index, and returns their number. Each item of `jobs` is a job's position
+    in the due index (shard and due time), its job key and its row.
     """
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
     fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
@@ -148,8 +155,9 @@ def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Pr
     or a single item if all jobs have the same profile and schedule.
     """
     job_rows = context.writer.get_consecutive(context.tables.jobs, taken.jobs, taken.counts)
-    # All rows share a prefix exactly if the smallest and the largest row do, so two rows suffice for the checks below.
-    # A row begins with the job's state and the id of its newest execution.
+    # A job's row begins with its state and the id of its newest execution, followed by fields up to its profile and
+    # schedule. All rows share a prefix exactly if the smallest and the largest row do, so these two suffice for the
+    # checks below.
     lowest, highest = min(job_rows), max(job_rows)
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:
         raise ImpossibleState("a job is in the due index although its state is not WAITING")
@@ -212,7 +220,7 @@ def _fire_on_time(context: ApplyContext, profile: Profile, jobs: DueJobs, batch:
 
 
 def _next_tick_ms(context: ApplyContext, profile: Profile, schedule: bytes, tick: bytes) -> int:
-    """Returns the tick after `tick`; 0 if that is unknown, or if `tick` needs a catch-up decision first."""
+    """Returns the tick after `tick`; 0 if that is unknown, or if `tick` may have to be skipped."""
     timetable, tick_ms = context.ticks.timetable(context.catalog.schedule(schedule)), keys.unpack_id(tick)
     if profile.fires_latest_only:
         next_ms = timetable.after(tick_ms) or 0
@@ -269,7 +277,8 @@ def _steps(
     """
     if not profile.fires_latest_only:
         if profile.message.catch_up_interval_ms and any(keys.due_ms_of(place) != tick_ms for place in jobs.places):
-            # A rate-limited catch-up has moved some due times, and stored a flag that only the reference path handles.
+            # The job setting `catch_up_interval` spaces out the runs of missed ticks by postponing the job's due time.
+            # That time is stored in an extra row, which only the reference path maintains.
             return [(None, jobs)]
         return [(_on_time(context, profile, timetable, tick_ms), jobs)]
     undelayed = _catch_up(timetable, tick_ms, context.now_ms + profile.early_ms)
@@ -283,7 +292,10 @@ def _steps(
 
 
 def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
-    """Returns the step that fires this tick; None if the tick is late, or if jitter makes that uncertain."""
+    """Returns the step that fires this tick on time.
+
+    Returns None if the tick is missed or the next one is due too, and for jobs with jitter, whose due times differ.
+    """
     if profile.jitter_ms or catch_up.is_missed(tick_ms, context.now_ms):
         return None
     next_ms = timetable.after(tick_ms)
@@ -305,7 +317,8 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
 def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
     """Returns the key of the newest execution of each job that still has an unfinished execution.
 
-    For most jobs only the newest execution needs checking. A job in `context.tracked` always counts as busy.
+    For most jobs only the newest execution can be unfinished. A job in `context.tracked` may have older unfinished
+    ones, for example after a replay, and always counts as busy.
     """
     newest = [job_row[_LAST] for job_row in jobs.rows if job_row[_LAST] != keys.NO_EXECUTION]
     if not newest and not context.tracked:

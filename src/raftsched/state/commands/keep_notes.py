@@ -16,7 +16,10 @@ MAX_NOTES = 200
 
 
 def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> Acknowledged:
-    """Stores the notes. A note that arrives too late is silently dropped. Raises InvalidField."""
+    """Stores the notes. Raises InvalidField.
+
+    Silently drops progress from an attempt that has ended, and output from an attempt that is no longer on record.
+    """
     if len(command.notes) > MAX_NOTES:
         raise InvalidField(f"holds {len(command.notes)} notes; at most {MAX_NOTES} fit in a command", field="notes")
     for position, note in enumerate(command.notes):

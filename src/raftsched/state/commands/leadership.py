@@ -10,7 +10,10 @@ from raftsched.store.meta import meta_keys, meta_rows
 
 
 def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStarted) -> Done:
-    """Starts a grace period in which no session expires, so that workers can find the leader. Raises InvalidField."""
+    """Starts a grace period in which no worker's session expires, so that workers can reconnect.
+
+    Raises InvalidField.
+    """
     if not 0 <= command.session_grace_ms <= limits.HOUR_MS:
         raise InvalidField("is out of range", field="session_grace_ms")
     floor_ms = context.now_ms + command.session_grace_ms

@@ -2,7 +2,7 @@
 
 The ready queue chooses the executions by priority, tenant fairness and limits. This module bounds the block's size,
 ends executions that may no longer start, and writes the lease. Suspects, which are executions whose workers have
-crashed repeatedly, come from separate ready queues.
+crashed repeatedly, come from separate ready queues, so that a worker gets only a few of them at once.
 """
 
 from bisect import bisect_right
@@ -58,7 +58,8 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
             found = _take(context, command, ready, asked, min(command.limit, max_size))
             if not found:
                 break
-            # If every taken execution had to be ended, the loop takes more: a limit may admit only one at a time.
+            # If every taken execution had to be ended, the loop takes more. A concurrency limit may admit only one at a
+            # time, so each ended execution would otherwise cost a whole command.
             taken = _startable(context, found)
     if not taken:
         return nothing
@@ -108,8 +109,8 @@ def _take(
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())
     if _count_fitting(context, found, payload_bytes_limit) < groups.count(found):
-        # The payloads are summed in round-robin order. In order of age, the tenant with the newest executions would
-        # wait until all other tenants had none left.
+        # Not all executions fit, so their payloads are summed again in round-robin order of the tenants. Filling the
+        # block in order of age would make the tenant with the newest executions wait until all others had none left.
         fitting = _count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
         # The selection is repeated with the smaller size, so that every tenant gets its fair part of the block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
@@ -129,7 +130,10 @@ def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
 
 
 def _count_fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
-    """Returns how many executions, from the first on, fit into one block with their payloads and upstream outcomes."""
+    """Returns how many executions, from the first on, fit into one block.
+
+    The block's message carries each execution's payload and, for a dependent job, the outcomes of its upstreams.
+    """
     fitting = groups.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
     if counts:

@@ -4,7 +4,7 @@ A paused job fires nothing, and its overlap queue (occurrences that wait for the
 After a resume, the job's catch-up policy decides which of the missed ticks run.
 
 A job's predecessors are the jobs that it replaced under the same name. They may still have runs left, so a pause
-extends to them.
+extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing.py.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -89,7 +89,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         context.writer.put(context.tables.jobs, job_key, job_row)
         due_entry.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
-    # The overlap queue started nothing during the pause.
+    # Occurrences in the overlap queue could not start during the pause, so the first may be able to start now.
     overlap.start_next_queued(context, job_key)
     return JobChanged(command.job)
 
@@ -149,7 +149,10 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
 
 
 def _record_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Stores the pause's start and end for catch-up if the job has missed a tick, and otherwise deletes them."""
+    """Stores the pause's start and end if the job's next tick has passed, and otherwise deletes the pause's record.
+
+    The catch-up policy needs these times to recognise the ticks that were missed because of the pause.
+    """
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
     if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:

@@ -1,7 +1,8 @@
 """Migrates paused workflows when the cluster reaches level 3, by pausing each of them again.
 
 At level 2, pausing a workflow omitted its UPSTREAM_FAILED and COMPLETED steps. From level 3 on those are paused too.
-The migration runs in bounded steps, as an item of the dependency work queue.
+The migration is an item of the dependency work queue: a stored FIFO queue of background work, of which each log entry
+processes a bounded part.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -21,9 +22,9 @@ def begin_level(context: ApplyContext) -> None:
 
 
 def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
-    """Migrates workflows with about `limit` jobs in all, newest first, and returns the amount of work done.
+    """Migrates workflows with about `limit` jobs in all, newest first, and returns how many workflows and jobs it read.
 
-    If workflows remain, the item returns to the back of the work queue, with the id to continue below.
+    If workflows remain, the item returns to the back of the work queue, with the id of the last workflow read.
     """
     writer, workflow, steps = context.writer, work.resume_after, 0
     context.graph.done(work_key)
@@ -34,8 +35,9 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
         workflow = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         size = workflow_size(writer, workflow) or 0
         steps += 1 + size
-        # Two cases are skipped. A replaced or pruned workflow only looks paused, because retirement pauses its root
-        # steps. And an operation that is in progress on the workflow takes precedence.
+        # Two cases are skipped. A replaced or pruned workflow only looks paused, because retirement pauses its steps
+        # without upstreams. And an action that is still being applied to the workflow's steps, such as a resume, takes
+        # precedence.
         is_idle = not retirement_flags.is_retired(writer, keys.pack_id(workflow)) and not has_operation_in_progress(
             writer, workflow
         )

@@ -1,9 +1,9 @@
 """Applies ReplaceTicks, which replaces a cron schedule's future ticks after a calendar or the tz database has changed.
 
 Each job that waits for a replaced tick must then be restamped: moved to the right new tick. No index leads from a
-schedule to its jobs, because every firing would have to maintain it. Later Tick commands therefore scan all jobs, a
-bounded number at a time. The leader leaves the nearest ticks unchanged, so that the scan can reach each job before a
-replaced tick is due.
+schedule to its jobs, because every firing would have to maintain it. Tick, the leader's timer command, therefore scans
+all jobs, a bounded number at a time. The leader leaves the next few ticks unchanged, so that the scan can reach each
+job before a replaced tick is due.
 """
 
 from collections.abc import Iterable
@@ -37,8 +37,8 @@ class _Moves:
 def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks) -> Done:
     """Replaces the schedule's ticks after `after_ms`, and starts the scan of jobs. Raises InvalidField.
 
-    Does nothing if the schedule is unused, or if its stored ticks were not computed from the versions in
-    `command.replaced`.
+    Does nothing if no job uses the schedule, or if the command is stale: the stored ticks were not computed from the
+    versions of the tz database and calendars that `command.replaced` names.
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
     schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
@@ -49,8 +49,8 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     before = context.ticks.rules.of(schedule.id)
     if tick_table(command.replaced, is_final=before.is_final) != before:
         return Done()
-    # Stored ticks that are already due must stay, because jobs may have fired for them. No job has fired beyond the
-    # last stored tick.
+    # Stored ticks that are already due must stay, because jobs may have fired for them. The cutoff therefore moves up
+    # to the present, but not beyond the last stored tick, after which no job can have fired.
     due_until_ms = context.now_ms + context.ticks.early_ms(schedule.id)
     after_ms = max(command.after_ms, min(due_until_ms, context.ticks.last(schedule.id)))
     ticks_ms = [tick_ms for tick_ms in command.ticks_ms if tick_ms > after_ms]
@@ -102,7 +102,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
     """Returns, for each given schedule that has changed, the time after which its ticks were replaced.
 
-    Only these schedules are read, because a new tz database may change a hundred thousand at once.
+    It does not load all changed schedules, because a new tz database may change a hundred thousand at once.
     """
     wanted = dict.fromkeys([meta_keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
     found = context.writer.get_many(context.tables.meta, wanted)
@@ -133,10 +133,11 @@ def _restamp(
         is_paused
         and context.writer.get(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key) is not None
     ):
-        # The job is awaiting ticks, so its `scheduled_for` is already done. schedules.py assigns its next tick.
+        # The job is awaiting ticks, so its `scheduled_for` is a tick that it has already run or skipped. schedules.py
+        # assigns its next tick.
         return
-    # The time is capped below the tick that the job waits for, because a skipped trigger may be recorded later than
-    # that tick.
+    # `last_processed_ms` may return the time of a skipped trigger (a manual run), which can be later than the tick that
+    # the job waits for. The cap keeps the job from jumping over ticks that have not run.
     processed_ms = max(after_ms, min(last_processed_ms(context, job_key, job_row), waits_for_ms - 1))
     next_ms = timetable.after(processed_ms)
     if next_ms == waits_for_ms:
@@ -161,7 +162,7 @@ def _restamp(
 
 
 def _renumber(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
-    """Updates the sequence number of the next tick that a paused job has stored; see `remember_tick`."""
+    """Updates the sequence number of a paused job's next tick, from which the ticks missed in the pause are counted."""
     extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))

@@ -1,10 +1,12 @@
 """Applies Reclaim, which enforces retention by removing expired rows in bounded steps.
 
-A pass scans four tables in order: executions, ranges of skipped ticks, ended sessions, and cancelled jobs without
-executions. Its position is stored, so each command continues where the previous one stopped, under any leader. Each
-command also expires dedup keys, idempotency keys and audit records.
+A pass scans four tables in order: executions, ranges of skipped ticks, ended worker sessions, and cancelled jobs
+without executions. Its position is stored, so each command continues where the previous one stopped, under any leader.
+Each command also expires dedup keys, idempotency keys and audit records.
 
-A dead letter is never removed until it is replayed or discarded. Operators are warned instead when there are too many.
+Retention is a maximum age, a maximum number of executions for each job, or both. The cluster has a default, which a job
+may override. A dead letter is never removed until it is replayed or discarded. Operators are warned instead when there
+are too many.
 """
 
 from __future__ import annotations
@@ -89,7 +91,8 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         removed += idempotency_keys.forget_old(context, before_ms, max(0, limit - removed))
     removed += ran_ahead.forget_old(context, max(0, limit - removed))
     removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
-    # No history is removed during the repair after a clock rewind, which reads it to find the ticks that have run.
+    # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
+    # ticks that have run.
     left = 0 if context.rewind.phase else limit - removed
     if defaults.age_ms and left > 0:
         step = _remove_old(context, defaults, left)
@@ -154,8 +157,8 @@ def _save_position(context: ApplyContext, meta_key: bytes, phase: _Phase, key: b
 def _scan_other_tables(context: ApplyContext, defaults: _Defaults, limit: int) -> int:
     """Scans the tables other than executions in rotation, and returns the number of rows removed.
 
-    Those tables cannot wait for the main pass. If some jobs have their own retention, that pass also scans recent
-    executions, and may take days or never end.
+    These tables cannot wait until the pass reaches them. If any retention is by number, or shorter than the default
+    age, the pass also scans recent executions, which may take days or never end.
     """
     phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
     step = _SCANS[phase](context, defaults, start, limit)
@@ -171,7 +174,7 @@ def _least_age_ms(context: ApplyContext, defaults: _Defaults) -> int:
 
 
 def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
-    """Returns the firing time after which no execution can have expired yet; -1 if none ever expires."""
+    """Returns the latest firing time that an expired execution can have; -1 if no execution ever expires."""
     if defaults.executions or context.catalog.counts_executions:
         return now_ms
     age_ms = _least_age_ms(context, defaults)
@@ -182,10 +185,10 @@ def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
 
 
 def _remove_old(context: ApplyContext, defaults: _Defaults, limit: int) -> _Step:
-    """Scans each execution once when it reaches the default retention age, using a position of its own.
+    """Scans each execution once when it reaches the default retention age, from a stored position apart from the pass.
 
-    This guarantees progress. If some jobs have their own retention, the main pass also scans recent executions. It
-    never ends if executions fire faster than it scans them, and would then never return to the old ones.
+    This guarantees progress. If any retention is by number, or shorter than the default age, the pass also scans recent
+    executions. It never ends if executions fire faster than it scans them, and would then never return to the old ones.
     """
     value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     start = value or keys.NO_EXECUTION
@@ -205,8 +208,8 @@ def _remove_expired_executions(
 ) -> _Step:
     """Scans up to `limit` executions from the key `start` on, and removes those that have expired.
 
-    Ids ascend with firing time, so the scan ends at the first execution that fired after `horizon_ms`. A job that will
-    not run again is removed together with its newest execution.
+    Ids ascend with firing time, so the scan ends at the first execution that fired after `horizon_ms`. A fired one-off
+    job or a cancelled job is removed together with its newest execution.
     """
     execution_keys: list[bytes] = []
     execution_rows: list[bytes] = []
@@ -237,7 +240,8 @@ def _remove_expired_executions(
             context, defaults, stored_cutoff, execution_key, execution_row, job_row
         ):
             if stored_cutoff.is_spent:
-                # The budget for counting this job's newest executions is spent. The next command resumes here.
+                # Retention by number must count the job's newest executions, and this command has read as many as it
+                # may. The next command resumes here.
                 following = execution_key
                 break
             continue
@@ -307,7 +311,7 @@ _FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, row
 
 
 def _is_closed(job_row: bytes) -> bool:
-    """Whether the job will never fire again, so that it is removed together with its newest execution."""
+    """Whether the job is a fired one-off or is cancelled. Such a job is removed together with its newest execution."""
     return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
@@ -321,12 +325,12 @@ def _must_wait(
 ) -> bool:
     """Whether an expired execution must stay because an older execution of its job is still stored.
 
-    A job's executions form a linked list from newest to oldest. They are removed oldest first, so that no unfinished
-    execution is left behind a gap in that list.
+    A job's executions form a linked list from newest to oldest. They are removed oldest first, because a search for
+    unfinished executions follows that list, and must not be cut off from an older one.
 
-    For a job that will run again, removal may step over dead letters, and over results that downstreams still need. A
-    one-off or cancelled job allows no such gap: it is removed with its newest execution, and must exist as long as any
-    older one does.
+    For a recurring or dependent job that is not closed (see `_is_closed`), removal may step over retained executions:
+    dead letters, and those whose results downstreams still need. That leaves a gap in the list. Any other job allows no
+    gap: it is removed with its newest execution, and must exist as long as any older one does.
     """
     runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _DEPENDENT_STATES
     may_pass = runs_again and not _is_closed(job_row)
@@ -339,15 +343,16 @@ def _must_wait(
         if earlier_row is None:
             return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
         status = earlier_row[rows.EXECUTION_STATUS]
-        # From level 3 on, once one retained execution has been stepped over, any older finished one is stepped over
-        # too.
+        # A dead letter is stepped over. From level 3 on, so is every finished execution that is older than one that
+        # this check has already stepped over.
         stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
         if not may_pass or not (stays or readers.need(before, earlier_row)):
             return True
         is_passing = context.level >= levels.LEVEL_3
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
-            # The saved position is read only here, because few executions directly follow a retained one.
+            # The position that an earlier pass saved is read only after the first step, because most checks end before
+            # it and would never use the position.
             before = _saved_position(context, passed, execution_key) or before
     # The chain is too long for one check. The position is saved, and the next pass continues from it.
     context.writer.put(context.tables.extras, passed, execution_key + before)
@@ -455,7 +460,7 @@ def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: 
 
 
 def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: int) -> list[bytes]:
-    """Returns up to `limit` CANCELLED keys of `deadlines` from `start` on, for jobs cancelled by `before_ms`."""
+    """Returns up to `limit` keys, from `start` on, of the rows that list the jobs cancelled by `before_ms`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.deadlines)
     if before_ms >= 0 and cursor.set_range(start or bytes((keys.CANCELLED,))):

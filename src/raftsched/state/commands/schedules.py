@@ -22,7 +22,7 @@ from raftsched.state.rules.occurrences import catch_up, completion
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 
-# The most jobs that ExtendTicks itself stamps. Later Tick commands stamp the rest.
+# The most jobs that ExtendTicks itself stamps. Tick, the leader's timer command, stamps the rest later.
 STAMP_AT_ONCE = 1_000
 
 _WAITING = bytes((rows.JOB_WAITING,))
@@ -33,8 +33,8 @@ _ALL_SHARDS = range(keys.SHARDS)
 def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) -> Done:
     """Appends the ticks, and stamps jobs that were awaiting them. Raises InvalidField.
 
-    Does nothing if the schedule is unused, or if its table is final, does not end at `after_ms`, or was computed from
-    other versions of the tz database or calendars.
+    Does nothing if no job uses the schedule, or if the command is stale: the table is final, does not end at the
+    command's `after_ms`, or was computed from other versions of the tz database or calendars than the new ticks.
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
@@ -51,7 +51,8 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     if not context.rewind.phase:
-        # Nothing is trimmed during the repair after a clock rewind, because unrepaired jobs need the ticks since then.
+        # No old ticks are deleted during the repair after a clock rewind. Jobs that the repair has not reached yet need
+        # all ticks since the time that the clock was set back to.
         _trim(context, schedule)
     return Done()
 
@@ -87,8 +88,8 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     rest = found.pop()[keys.AWAITING_TICKS_JOB] if len(found) > limit else None
     if found:
         _stamp_jobs(context, schedule, found)
-    # The position is written last. Stamping may request another visit of an ended schedule, which would be redundant
-    # and is overwritten here.
+    # The position is written last. Completing the jobs of an ended schedule may call `request_stamping` for this same
+    # schedule. That would repeat the visit needlessly, so the request is overwritten here.
     if rest is not None:
         writer.put(tables.meta, place, rest)
     else:
@@ -142,9 +143,10 @@ def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> Non
 def _trim(context: ApplyContext, schedule: Schedule) -> None:
     """Deletes the schedule's old ticks that no job can need any more.
 
-    A waiting job needs the ticks from its next one on, and that tick is at most JITTER_MAX_MS before its due time. A
-    paused job needs the latest past tick, or the latest CATCH_UP_MAX ticks if its policy catches up on several. Nothing
-    is deleted while a job of the schedule is awaiting ticks.
+    A waiting job needs the ticks from its next one on. Jitter puts that tick at most JITTER_MAX_MS before the job's due
+    time, so ticks are kept from that long before the earliest due time of any job. A paused job needs the latest past
+    tick, or the latest CATCH_UP_MAX ticks if its catch-up policy runs several missed ticks. Nothing is deleted while a
+    job of the schedule is awaiting ticks.
     """
     cursor = context.writer.cursor(context.tables.awaiting_ticks)
     prefix = keys.pack_small_id(schedule.id)

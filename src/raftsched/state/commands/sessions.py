@@ -55,10 +55,10 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
 
 
 def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:
-    """Adds handlers to those that the worker has declared. Its session is leased only executions of these.
+    """Adds handlers to those that the worker has declared. The worker is leased only executions of declared handlers.
 
-    Adding rather than replacing makes the result independent of the order in which the session's streams connect.
-    Raises InvalidField.
+    A worker may connect to several nodes, and each connection sends this command. Adding rather than replacing makes
+    the result independent of their order. Raises InvalidField.
     """
     if not command.handlers or any(
         not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
@@ -74,14 +74,20 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:
-    """Ends a session if it is open. If it has very many leases, later Tick commands finish ending it."""
+    """Ends a session if it is open.
+
+    If it has very many leases, the leader's timer command, Tick, ends the rest later.
+    """
     if command.session in context.sessions:
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
 
 
 def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
-    """Extends the sessions, and revokes leases that their workers no longer list. Raises InvalidField."""
+    """Extends the sessions, and revokes the leases that are missing from their heartbeats. Raises InvalidField.
+
+    Each heartbeat lists the fencing tokens of the leases that its worker has.
+    """
     for number, renewal in enumerate(command.sessions):
         check_column(renewal.held_tokens, f"sessions[{number}].held_tokens")
     if not 0 <= command.grant_timeout_ms < keys.MAX_MS:
@@ -95,7 +101,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             continue
         _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
-        # A heartbeat that arrives out of order has an outdated list of leases, so nothing is revoked because of it.
+        # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
             _revoke_unlisted(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
@@ -105,8 +111,8 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
 def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = True) -> None:
     """Ends an open session. Its executions become PENDING again, or dead letters if they have lost too many leases.
 
-    If the budget runs out first, the session is set to expire now, and Tick ends the remaining leases. `crashed` is
-    false if the worker closed the session itself.
+    If `budget`, the limit on the command's written rows, runs out first, the session is set to expire now, and later
+    Tick commands end the remaining leases. `crashed` is false if the worker closed the session itself.
     """
     lost: list[LeaseEnded] = []
     crashed_with = _leases_at_crash(context, session) if crashed else 0
@@ -126,9 +132,9 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
 
 
 def _leases_at_crash(context: ApplyContext, session: int) -> int:
-    """Returns how many executions the worker had leased when it crashed; `failures.lose` derives suspicion from that.
+    """Returns how many executions the worker had leased when it crashed; 0 at level 1, which does not track suspects.
 
-    Returns 0 at level 1, which does not track suspects.
+    The number determines how many suspects may later share a worker; see model/suspicion.py.
     """
     return lease_blocks.count_leased(context, session) if context.level >= levels.LEVEL_2 else 0
 
@@ -136,8 +142,9 @@ def _leases_at_crash(context: ApplyContext, session: int) -> int:
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
     """Whether the worker was silent for at least three quarters of its session's TTL.
 
-    A handler that blocks the GIL can cause that. Such a worker has stopped its handlers, which counts as a crash.
-    Silence across a change of leader does not count, because the handlers are not to blame for it.
+    A handler that blocks the GIL can cause that. The worker then stops its handlers, because their leases are about to
+    expire. These leases count as lost in a crash, so that an execution that freezes workers becomes a suspect. Silence
+    across a change of leader does not count, because the handlers are not to blame for it.
     """
     if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
         return False

@@ -1,4 +1,4 @@
-"""SetLevel: moves the cluster to the next level, at the same entry on every replica."""
+"""Applies SetLevel, which moves the cluster to the next level at the same log entry on every replica."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -16,9 +16,10 @@ from raftsched.store.meta import meta_keys
 
 
 def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Done:
-    """A level that is reached already changes nothing.
+    """Raises the level by one; does nothing if the cluster has already reached it.
 
-    Raises InvalidField, having written nothing, and OtherFormat, which stops a node that cannot run the level.
+    Raises InvalidField, having written nothing. Raises OtherFormat, which stops the node, if this release cannot run
+    the level.
     """
     if command.level <= context.level:
         return Done()

@@ -4,10 +4,10 @@ Profiles (shared job settings), schedules and names are interned: stored once an
 would cost a write at every firing. Instead, a sweep scans all rows that can refer to an interned row, marks the ids
 that it finds, and then removes the unmarked rows. Other commands run between its steps, which is safe because:
 
-* Interning marks the id that it returns (catalog.py).
-* A profile's id is copied only into tables that are scanned later: from jobs and backfills to overlap queues, and from
-  there to executions. Replaying a dead letter copies an id in the other direction, and therefore marks it (`start` in
-  overlap.py).
+* Interning marks the id that it returns (catalog.py), so a reference in a part that was already scanned is not missed.
+* A profile's id is copied only into tables that are scanned later, where the sweep still finds it: from jobs and
+  backfills to overlap queues, and from there to executions. Replaying a dead letter copies an id in the other
+  direction, and therefore marks it (`start` in overlap.py).
 * Ids are never reused, so a late command that refers to a removed schedule finds nothing.
 """
 
@@ -33,7 +33,7 @@ _BYTES_PER_UNIT = 2_048
 # The units of work that checking and removing one interned row costs.
 _REMOVAL = 10
 _ANY_KEY = (b"\x00", b"\xff" * keys.ID_BYTES)
-# In the order of rows.PROFILE.
+# The kinds of name that a profile refers to, in the order in which its row (rows.PROFILE) stores their ids.
 _NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY)
 _LIMIT_SLOTS = {keys.QUEUE: queue_slot, keys.TENANT: tenant_slot, keys.HANDLER: handler_slot}
 # List calls filter by these kinds of name. Removed names are remembered, so that a call can distinguish a name that is
@@ -78,7 +78,10 @@ class _Phase:
 
 
 def apply_sweep(context: ApplyContext, command: command_pb2.Sweep) -> Reclaimed:
-    """Continues the current sweep, or starts one if a reference to an interned row was dropped since the last start."""
+    """Continues the current sweep, or starts a new one if there may be garbage.
+
+    That is the case if a reference to an interned row has been dropped since the previous sweep began.
+    """
     marks = context.catalog.marks
     step = _Step(min(command.limit, MAX_WORK))
     if marks.position is None and marks.is_empty and not marks.is_swept:
@@ -100,7 +103,10 @@ def is_due(context: ApplyContext) -> bool:
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Lets a new cluster skip the initial sweep at level 2, which only collects the garbage left by level 1."""
+    """Lets a new cluster skip the sweep that follows the rise to level 2.
+
+    Level 1 has no Sweep, so an existing cluster may have garbage from it. A cluster without interned rows has none.
+    """
     if not context.writer.has_rows(context.tables.interned):
         context.catalog.marks.set_swept()
 
@@ -116,9 +122,9 @@ def _advance(context: ApplyContext, position: SweepRow, step: _Step) -> SweepRow
 
 
 def _beginning(context: ApplyContext, number: int) -> SweepRow:
-    """Returns the initial position of a phase.
+    """Returns the initial position of a phase, with the key at which the phase will end.
 
-    It ends at the table's current last key, however fast the table grows.
+    That is the table's current last key, so the phase ends however fast the table grows.
     """
     phase = _PHASES[number]
     table = getattr(context.tables, phase.table)
@@ -192,7 +198,8 @@ def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> N
 def _remove_schedules(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Removes the unmarked schedules with their ticks. A long list of ticks takes several steps.
 
-    If a new job uses the schedule between two steps, its command supplies a fresh list of ticks.
+    A new job may use the schedule between two steps, when some ticks are already gone. That is safe, because the
+    command that creates the job supplies a fresh list of ticks.
     """
     ticks_left = max(0, step.work_left) + _REMOVAL * len(found)
     for key, value in found:

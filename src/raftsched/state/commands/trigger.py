@@ -71,8 +71,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
 def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_pb2.TriggerJob) -> bytes | None:
     """Returns the key of the profile (interned settings) for a trigger with its own payload; None to use the job's.
 
-    Fixing the profile now preserves the payload's content type, even if the job is updated while the occurrence is
-    queued.
+    The content type is part of the profile. Choosing the profile now keeps the type right for this payload, even if the
+    job is updated while the occurrence waits in the overlap queue.
     """
     if context.level < levels.LEVEL_3 or not command.HasField("payload"):
         return None

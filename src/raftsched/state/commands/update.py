@@ -51,8 +51,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, job_key)
-    # This is skipped for a one-off job that stays one-off: it does not fire for its old time, and only waits for the
-    # new.
+    # A one-off job that stays one-off is exempt: it does not fire for its old time even if that is due, and only waits
+    # for the new time.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
         schedule_end.skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
@@ -261,7 +261,8 @@ def _change_profile(
     if changed == job_row:
         return job_row
     is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
-    # A due time that was set by a paced catch-up stays, as long as the new policy also paces its catch-up.
+    # A job that catches up with `catch_up_interval` is *paced*: its due time is postponed, to space out the missed
+    # ticks. That due time stays, as long as the new settings pace the job too.
     paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
@@ -277,15 +278,16 @@ def _change_profile(
     ):
         context.ticks.note_early(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), profile.early_ms)
     overlap.policy_changed(context, job_key, job_row, changed)
-    # The flag that retains old ticks is set only for a job that is behind its schedule. Neither the batch path of Fire
-    # nor a completed job would ever clear it.
+    # `keep_ticks` below flags the job, so that the tick table keeps past ticks for it. Only a job that is behind its
+    # schedule gets the flag, which is cleared when it has caught up. For a job that is on time or COMPLETED, nothing
+    # would ever clear it.
     is_behind = job_row[rows.JOB_STATE] == rows.JOB_PAUSED or (
         job_row[rows.JOB_STATE] == rows.JOB_WAITING
         and catch_up.is_missed(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
     )
     if not is_rescheduled and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
-        # The new policy may catch up on ticks that the old one would have skipped, including the future ticks of a
-        # pause.
+        # The new catch-up policy may run missed ticks that the old one would have skipped, including those that a
+        # paused job has yet to miss.
         catch_up.keep_ticks(context, job_key, changed)
     return changed
 
@@ -333,7 +335,8 @@ def _change_schedule(
             if due_ms <= after_ms:
                 due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
             if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
-                # The interval has no tick left. Setting the job to await ticks gets it completed in the usual way.
+                # The interval has no tick left. The job is set to await ticks, and schedules.py then completes it, like
+                # any job whose schedule has ended.
                 due_ms, state = after_ms, rows.JOB_AWAITING_TICKS
         else:
             first_ms = context.ticks.timetable(pending.schedule).after(after_ms)

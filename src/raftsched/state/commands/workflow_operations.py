@@ -1,11 +1,12 @@
 """Runs workflow operations: one action, such as a pause or a cancel, applied to each step of a workflow.
 
-A workflow can have too many steps for one log entry, so the operation is an item of the dependency work queue, and
-`advance` continues it across entries. That queue is FIFO, so no step learns of another step's outcome until the
-operation is done. Cancelling a root therefore never starts an `all_done` step.
+A workflow can have too many steps for one log entry, so `advance` continues the operation across entries. The operation
+is an item of the dependency work queue, the stored FIFO queue that also reports each job's outcome to its downstreams.
+Outcomes that the operation causes are queued behind it, so no step learns of them until the operation is done.
+Cancelling an upstream therefore never starts a step with the rule `all_done`, which runs after any outcome.
 
-rules/jobs/operation_queue.py starts operations. The action DRAIN is the retirement of a replaced or pruned job or
-workflow; its rules are in rules/replacement/retirement.py.
+rules/jobs/operation_queue.py starts operations. The action RETIRE ends a replaced or pruned job or workflow; its rules
+are in rules/replacement/retirement.py.
 """
 
 from itertools import islice
@@ -27,7 +28,10 @@ from raftsched.v1 import execution_pb2, worker_pb2
 
 
 def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
-    """Continues the operation at the head of the work queue for about `limit` steps, and returns the steps taken."""
+    """Continues the operation at the head of the work queue for about `limit` units, and returns the units used.
+
+    Each step of the workflow costs one unit of work, and so does each row written and each execution searched.
+    """
     writer, operation, steps = (
         context.writer,
         operation_queue.load(context, declared_keys.operation(work.job, work.execution)),
@@ -86,7 +90,7 @@ def _apply_action(
 def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Cancels a job and its executions, even running ones.
 
-    A one-off that has fired takes its state from its execution.
+    A one-off job that has fired is not set to CANCELLED itself, because its state follows from its execution's.
     """
     overlap.skip_queued(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
     executions, has_older = unfinished.in_flight(context, job_key, job_row)
@@ -99,7 +103,7 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def _history_steps(context: ApplyContext, operation: command_pb2.WorkflowOperation, job_key: bytes) -> int:
-    """Returns the cost, in steps, of searching a dependent job's history for unfinished executions."""
+    """Returns the cost, in units of work, of searching a dependent job's history for unfinished executions."""
     if operation.action in (
         command_pb2.WORKFLOW_ACTION_PAUSE,
         command_pb2.WORKFLOW_ACTION_RESUME,

@@ -50,7 +50,8 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
         # also affects its predecessors.
         earlier = predecessors.of_workflow(context.writer, workflow)
     if command.action == command_pb2.WORKFLOW_ACTION_DELETE:
-        # Retention may have removed all steps of a one-off workflow, leaving only the declaration under its name.
+        # The declaration is removed here rather than with the steps, because retention may already have removed all
+        # steps of a one-off workflow.
         if command.workflow.name:
             declarations.forget(context, name)
         elif (declared := declarations.of_workflow(context, workflow)) is not None:

@@ -23,8 +23,9 @@ def repair_history(
 ) -> int | None:
     """Flags the job's future ticks that have run, and deletes its records of skipped ticks after `after_ms`.
 
-    Returns None if the history needs another call. Otherwise returns the job's earliest tick: 0 if that may lie before
-    the time that the clock was set back to, and MAX_MS if the job has had no tick.
+    Returns None if the history needs another call. Otherwise returns the earliest tick in the job's history, which the
+    caller uses as the start of an interval schedule. The result is 0 if that tick may lie before the time that the
+    clock was set back to, and MAX_MS if the job has had no tick.
     """
     rewind, job = context.rewind, keys.unpack_id(job_key)
     if rewind.scanned_job != job:
@@ -56,7 +57,10 @@ def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
 
 
 def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
-    """Whether the tick is later than the time that the clock was set back to. Also updates `rewind.earliest_ms`."""
+    """Whether the tick is later than the time that the clock was set back to.
+
+    Also keeps the earliest such tick in `rewind.earliest_ms`, or 0 once a tick was not later.
+    """
     rewind = context.rewind
     rewind.earliest_ms = min(rewind.earliest_ms, tick_ms) if tick_ms > rewind.to_ms else 0
     return tick_ms > rewind.to_ms
@@ -70,7 +74,8 @@ def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
             break
         execution_key = keys.pack_id(rewind.scan_at)
         execution_row = context.executions.get(execution_key)
-        # The read is charged to the command's budget, because it costs as much as writing a row.
+        # A command's work is limited by its count of written rows. This read costs as much as a write, so it is counted
+        # too.
         context.writer.written_rows += 1
         if execution_row is None:
             rewind.earliest_ms = 0
@@ -83,8 +88,8 @@ def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
         if _is_ahead(context, tick_ms):
             ran_ahead.note(context, job_key, tick_ms, execution_key)
         elif not ran_ahead.has_run(context, job_key, tick_ms):
-            # Apart from ticks flagged by an earlier rewind, ticks ascend with execution ids. All older executions are
-            # therefore in the past too.
+            # Ticks ascend with execution ids, except for those that an earlier rewind has flagged. This tick is in the
+            # past and not flagged, so the ticks of all older executions are in the past too, and the scan ends.
             rewind.scan_at = 0
     return not rewind.scan_at
 

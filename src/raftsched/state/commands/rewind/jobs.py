@@ -22,14 +22,15 @@ from raftsched.store.jobs.dependency_rows import Kept
 # A `run_at` this close to the creation time is taken to mean "now". Such a time comes from the clock of the node that
 # received the call, and nodes' clocks differ by less than this.
 _NOW_WITHIN_MS = 2_000
-# Examining a recurring job is charged to the command's budget as this many written rows.
+# A command's work is limited by its count of written rows. Examining a recurring job counts as this many.
 _ROWS_PER_JOB = 2
 
 
 def repair_schedule(context: ApplyContext, key: bytes, _value: bytes) -> None:
     """Drops a cron schedule's precomputed ticks after the target. The leader then computes them again.
 
-    The stored ticks cannot be used, because those just after the target may have been trimmed or never computed.
+    The stored ticks may have a hole just after the target: while the clock was ahead, those ticks seemed past, and may
+    have been deleted or never computed.
     """
     context.writer.written_rows += 1
     if context.ticks.rules.is_used(keys.unpack_small_id(key)):
@@ -78,8 +79,9 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
 def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
     """Moves a dependent job's `dropped_ms` back to the target, if it lies in the future.
 
-    `dropped_ms` is when the job last discarded its dependency state for an old tick (kept_instances.py). Upstream ticks
-    that fire from now on must count as fired after that.
+    The job keeps a bounded number of instances, and `dropped_ms` is when it last discarded one (kept_instances.py). An
+    upstream's outcome for an old tick is ignored if the tick fired before that time. A `dropped_ms` in the future would
+    have that effect on ticks that fire from now on too.
     """
     key = job_key + keys.LAST_ID
     value = context.writer.get(context.tables.waits, key)
@@ -102,7 +104,8 @@ def _repair_recurring(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     if first_ms is None:
         return True
     if schedule.every_ms and not began_ahead:
-        # An interval's start time is not stored, so the job's earliest tick serves as the lower bound.
+        # The job must not move back to before the start of its interval schedule. That start is not stored, so the
+        # job's earliest tick is used in its place.
         after_ms = max(after_ms, first_ms - 1)
     job_row = _repair_timestamps(context, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
@@ -112,7 +115,11 @@ def _repair_recurring(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
 
 
 def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
-    """Repairs a job that stays COMPLETED. It keeps its skipped ticks, and a later new schedule can begin at once."""
+    """Repairs a job that stays COMPLETED. Returns True if the job needs another call.
+
+    Its records of skipped ticks stay. Its `scheduled_for` moves back to the target, so that a schedule that an update
+    gives it later can begin at once.
+    """
     if history.repair_history(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
         return True
     job_row = rows.changed_job(_repair_timestamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
@@ -142,12 +149,17 @@ def _repair_backlog(context: ApplyContext, schedule: Schedule, job_key: bytes, j
         due_entry.remove(context, job_key, job_row)
         due_entry.put(context, job_key, job_row)
     if not schedule.every_ms and context.ticks.timetable(schedule).before(context.rewind.to_ms + 1) is None:
-        # All stored ticks were dropped, so the new ones will have different sequence numbers.
+        # All stored ticks were dropped, and the recomputed ones get other sequence numbers. The number of its next tick
+        # that the job stored, to count the ticks missed in a pause, is therefore no longer valid.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
 def _may_reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
-    """Whether a job completed only because the clock was ahead, its name is still free, and its calendars exist."""
+    """Whether a COMPLETED job whose last tick lies in the future may return to its schedule.
+
+    It may not if it has reached `max_runs` or is retired, if another job has its name, or if one of its calendars has
+    been deleted.
+    """
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
@@ -182,7 +194,8 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
         early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms
         next_ms = next_interval_tick(schedule.every_ms, tick_ms, after_ms)
         if tick_ms - schedule.every_ms > context.rewind.from_ms + early_ms or 0 < schedule.end_ms <= next_ms:
-            # The interval starts in the future even by the wrong clock, or has no tick left before its end.
+            # The job stays unchanged. Either its tick is more than an interval ahead even of the wrong clock, and so is
+            # a start time that the user chose, or the schedule has no tick between `after_ms` and its end.
             return
     else:
         next_ms = context.ticks.timetable(schedule).after(after_ms)

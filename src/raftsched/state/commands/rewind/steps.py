@@ -1,7 +1,8 @@
-"""Sets the replicated clock back, and then repairs stored times in a sweep that Tick advances in bounded steps.
+"""Sets the replicated clock back, and then repairs stored times in a sweep of bounded steps.
 
-A single log entry sets the clock. Every row stays valid in the meantime: a timer that the sweep has not reached yet
-would merely fire late. The sweep's position is stored, so a new leader continues it. A second rewind restarts it.
+A single log entry sets the clock, and Tick, the leader's timer command, advances the sweep. Every row stays valid in
+the meantime: a timer that the sweep has not reached yet would merely fire late. The sweep's position is stored, so a
+new leader continues it. A second rewind restarts it.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.meta import rewind_rows
 
-# Most rows need no repair and are cheap to check, so a step reads this many rows for each unit of Tick's limit.
+# Most rows need no repair and are cheap to check, so a step reads up to this many times the Tick command's `limit`.
 _ROWS_PER_UNIT = 5
 # The number of rows that are read in one batch, before any of them is repaired.
 _READ_AT_ONCE = 200
@@ -57,9 +58,10 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
         phase=1,
         place=b"",
     )
-    # A lane (a subqueue of ready executions) that a rate limit throttled stays throttled in memory until the next
-    # lease, even after its refill time. Such lanes are released before the clock moves. Otherwise the refill time would
-    # return to the future here, but not on a replica that has restarted and forgotten it.
+    # A lane (a subqueue of ready executions) that a rate limit has throttled stays throttled in memory until the next
+    # lease, even after its token bucket has refilled. Such lanes are released before the clock moves. Otherwise their
+    # refill time would be in the future again, and they would stay throttled here, but not on a replica that has
+    # restarted and forgotten the throttling. The replicas would then lease different executions.
     context.ready.unthrottle_refilled(context.now_ms)
     context.suspects.unthrottle_refilled(context.now_ms)
     context.now_ms = to_ms
@@ -73,7 +75,7 @@ def continue_rewind(context: ApplyContext, limit: int) -> None:
     if not rewind.phase:
         return
     if context.now_ms >= rewind.from_ms:
-        # The clock has caught up, so no stored time is ahead of it.
+        # The clock has reached the time from which it was set back, so no stored time is in the future any more.
         rewind.phase = 0
     budget, left = Budget(context.writer), limit * _ROWS_PER_UNIT
     while rewind.phase and left > 0 and not budget.is_spent:

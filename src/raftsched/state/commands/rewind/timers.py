@@ -26,7 +26,10 @@ _ATTEMPT_TIMES = (
 
 
 def repair_session(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
-    """Shortens the session to one full TTL from now. The worker never assumes that its session lasts longer."""
+    """Shortens a worker's session so that it expires at most one TTL from now.
+
+    That is safe, because a worker never counts on more than one TTL after its last heartbeat.
+    """
     session = keys.unpack_deadline(deadline)[2]
     row = context.sessions[session]
     expiry_ms = context.now_ms + row.ttl_ms
@@ -44,8 +47,8 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.delete(context.tables.deadlines, deadline)
-        # An expired timeout is rewritten too, because Tick may have deferred it, by the wrong clock, until the worker's
-        # next heartbeat.
+        # The deadline is written even if it has already expired. While a worker is silent, the Tick command defers its
+        # expired timeouts, and a deadline that was deferred by the wrong clock would come too late.
         deadline = keys.deadline(keys.RUN_TIMEOUT, leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.put(context.tables.deadlines, deadline, keys.pack_id(timeout_ms))
     if not excess_ms:
@@ -54,7 +57,8 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     execution_keys = sorted(id_columns.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
     context.executions.put_many(execution_keys, moved, same_state=True)
-    # Consecutive executions share a stored row but were changed one by one, so each is charged to the budget.
+    # A command's work is limited by its count of written rows. Consecutive executions share one stored row, but were
+    # changed one by one, so each is counted.
     context.writer.written_rows += len(moved)
 
 
@@ -107,7 +111,10 @@ def repair_backfill(context: ApplyContext, deadline: bytes, _value: bytes) -> No
 
 
 def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Makes a completed dedup key expire one `keep_ms` from now at most. Skips the expiry index's empty rows."""
+    """Makes a completed dedup key expire at most its retention period, `keep_ms`, from now.
+
+    The same table indexes the keys by expiry time, in rows without a value, which are skipped.
+    """
     if not value:
         return
     claim = DedupRow.unpack(value)
