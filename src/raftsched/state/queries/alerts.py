@@ -1,6 +1,7 @@
 """Reads alert channels and their deliveries, for the API and for the loop that sends notifications.
 
-A delivery is one message to one channel. Each channel has a delivery queue, which lists its pending deliveries.
+A channel is a destination for alerts, such as a webhook, and a delivery is one message to one channel. Each channel has
+a delivery queue, which lists its pending deliveries.
 """
 
 from collections.abc import Callable, Iterator
@@ -51,8 +52,8 @@ def channels_with_messages(view: View) -> list[str]:
 def channel_health(view: View, name: str) -> ChannelHealth:
     """Returns whether deliveries to a channel currently succeed.
 
-    Level 2 does not store this. It is then derived from the newest deliveries and the oldest pending ones, and the
-    `failures` count is left unset.
+    A cluster at level 2 does not store a channel's health. It is then derived from the attempts of the newest
+    deliveries and of the oldest pending ones, and the `failures` count is left unset.
     """
     if value := view.get(view.tables.alerts, alert_rows.health(name)):
         return ChannelHealth.FromString(value)
@@ -80,14 +81,16 @@ class Due(NamedTuple):
     deliveries: list[AlertDelivery]
     retry_ms: int | None
     health: ChannelHealth
-    # Whether the whole channel is backing off or stopped, so that only test messages are due.
+    # Whether the whole channel is backing off after failures, or is stopped. Only the test messages that a user
+    # requests are then due.
     is_suspended: bool
 
 
 def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
     """Returns up to `limit` deliveries that should be attempted now.
 
-    A delivery waits for earlier ones about the same subject, so that "resolved" never overtakes "raised".
+    A delivery waits for earlier ones about the same subject, such as one rule and job, so that an alert's "resolved"
+    message never overtakes its "raised" message.
     """
     state_ms = view.state().now_ms
 

@@ -1,7 +1,8 @@
 """Reads the audit trail, newest first: the records of who changed what through the API.
 
-Records are in two tables, `audit` and `audit_creates`, in order of id. The table `audit_links` indexes them by job, by
-name and by namespace.
+Records are in two tables, in order of id: `audit_creates` for the creation of one-off jobs, and `audit` for all other
+changes. A row of the table `audit_links`, a *link*, indexes a record by job, by name or by namespace. A record's row
+begins with a fixed-size *head*, which has the time and the newest job id after the change.
 """
 
 import heapq
@@ -92,7 +93,10 @@ def list_records(view: View, wanted: RecordFilter, *, below: int = keys.MAX_ID, 
 
 
 def is_shared_with(view: View, record: int, namespace: str) -> bool:
-    """Whether the record is linked to this namespace, although its own `namespace` field is empty or different."""
+    """Whether a link leads from this namespace to the record, although the record's `namespace` is empty or different.
+
+    For example, a bulk action is linked to the namespace of each job that it changes.
+    """
     return view.get(view.tables.audit_links, audit_rows.namespace_subject(namespace) + keys.pack_id(record)) is not None
 
 
@@ -125,7 +129,8 @@ def jobs_with_name(view: View, namespace: str, name: str) -> set[int]:
     for key, row in found:
         record, head = audit_rows.unpack(key, row), audit_rows.head_of(row)
         if (record.namespace, record.name) == (namespace, name):
-            # A record that replaces or re-creates a job names the old job. The new job's id is in the record's head.
+            # If a job was replaced or re-created, the record's `job_id` is the old job. The new job is the newest one
+            # after the change, whose id is in the record's head.
             job_ids |= {record.job_id, head.jobs} if head.created == 1 else {record.job_id}
     return job_ids
 
@@ -138,7 +143,10 @@ def _linked(view: View, subject: bytes, below: int) -> _Rows:
 
 
 def _creation(view: View, table: Table, job: int, below: int) -> _Rows:
-    """Yields the record that created the job, if the table has it. It is found by binary search, not by a link."""
+    """Yields the record that created the job, if the table has it.
+
+    No link leads to it. The job ids in the records' heads ascend, so a binary search finds it.
+    """
     cursor = view.cursor(table)
     if cursor.set_range(_boundary(view, table, lambda head: head.jobs >= job)):
         head = audit_rows.head_of(cursor.value())

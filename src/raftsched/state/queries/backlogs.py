@@ -16,16 +16,19 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 
-# No further shard is read after this many due rows. Two million consecutive jobs that are due together fit in fewer.
+# No further shard is read after this many due rows. Jobs with consecutive ids and the same due time share a row, so two
+# million such jobs need fewer rows than this.
 MAX_ROWS = 40_000
-# The budget for each of the two samples, in roughly microseconds. A job costs 1, and a due row costs _ROW_WORK.
+# The budget for each of the two samples in `_UnfiredEstimate`, in roughly microseconds. A job costs 1, and a due row
+# costs _ROW_WORK.
 SAMPLE_WORK = 15_000
 _ROW_WORK = 3
 # A count that costs more than COSTLY_WORK is cached, for one millisecond per _WORK_PER_REUSED_MS of its cost. Counting
 # thus takes about 2 % of the time.
 COSTLY_WORK = 5_000
 _WORK_PER_REUSED_MS = 20
-# Adjacent shards contain jobs that were created together, so the sample visits shards that are far apart.
+# A count may stop before it has read all shards, and extrapolates from those it has read. Adjacent shards contain jobs
+# that were created together and are alike, so it visits shards that are far apart.
 SHARD_ORDER = [number * 13 % keys.SHARDS for number in range(keys.SHARDS)]
 
 
@@ -64,7 +67,8 @@ class QueueFigures:
 def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False, behind_ms: int = 0) -> QueueFigures:
     """Returns the statistics of all queues. `now_ms` is the node's own clock. Thread-safe.
 
-    Unfired jobs are counted only once the oldest has been due for `behind_ms`. `afresh` bypasses the cached count.
+    Unfired jobs are counted only once the oldest of them has been due for `behind_ms`. `afresh` bypasses the cached
+    count.
     """
     oldest_ms = oldest_due_ms(view)
     if oldest_ms is None or oldest_ms > now_ms - behind_ms:
@@ -103,8 +107,8 @@ class _UnfiredEstimate:
         found, shards = due_rows(view, now_ms)
         self.work = len(found) // 2
         sizes = [value[rows.DUE_COUNT] if len(value) > 1 else 1 for _, value in found]
-        # Full and partly filled rows are sampled separately. A small queue rarely fills a row, so the full rows of
-        # another queue's backlog cannot crowd it out of the sample.
+        # Full and partly filled rows are sampled separately. A queue with few due jobs rarely fills a row, so the many
+        # full rows of another queue's backlog cannot crowd it out of the sample.
         for is_full in (True, False):
             places = [at for at, size in enumerate(sizes) if (size == keys.ADJACENT_IDS) == is_full]
             total = sum(map(sizes.__getitem__, places))

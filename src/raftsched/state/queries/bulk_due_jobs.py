@@ -1,8 +1,9 @@
 """Finds the due jobs that a bulk cancel of executions must also cover.
 
-In a large backlog, many due jobs have not fired yet and so have no execution to cancel. The action's preview records
-them in `due_jobs`, as a due time and a range of job ids. The filter's time range is compared with the time at which a
-job could have fired: its due time, or its creation if that is later.
+In a large backlog, many due jobs have not fired yet and so have no execution to cancel. The action's preview, the dry
+run that precedes it, records them in the field `due_jobs`, as a due time and a range of job ids. The filter may limit
+the executions to a time range. For an unfired job, that range is compared with the time at which the job could have
+fired: its due time, or its creation if that is later.
 """
 
 from collections.abc import Iterator
@@ -35,7 +36,7 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
         ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
         first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.ADJACENT_IDS)
     if matcher.jobs:
-        # Of the jobs that have had a name, only the newest still has a schedule.
+        # A filter by name matches all jobs that have had the name, but only the newest of them can still be due.
         first, last = max(first, *matcher.jobs), min(last, max(matcher.jobs))
     due = bulk_pb2.DueJobs(first_job_id=first, last_job_id=last)
     due.due_time.FromMilliseconds(due_ms)
@@ -71,13 +72,17 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
 
 
 def _is_in_time(view: View, matcher: ExecutionMatcher, job: int, job_row: bytes) -> bool:
-    """Whether the job may match the filter's time range. The action's due time already enforces `until` for ticks."""
+    """Whether the filter's time range overlaps the time from the job's creation to its due time.
+
+    This also accepts a job that is due after the range. Such a job does not fire, because the due time in `due_jobs` is
+    within the range.
+    """
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     return matcher.overlaps(created_ms, max(created_ms, _due_ms(view, job, job_row)))
 
 
 def _due_ms(view: View, job: int, job_row: bytes) -> int:
-    """Returns the time at which a waiting job is due, including jitter or the delay of a paced catch-up."""
+    """Returns the time at which a waiting job is due, including its jitter or a delay by `catch_up_interval`."""
     if (paced := view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_PACED))) is not None:
         return keys.unpack_id(paced)
     return rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) + jitter_of(

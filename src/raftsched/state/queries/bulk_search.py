@@ -87,9 +87,9 @@ def _has_pending_runs(view: View, job: int) -> bool:
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
-    """Whether the job has unfinished work, searching as far back as CancelJob does.
+    """Whether the job has an unfinished execution or pending runs. Also returns the number of executions read.
 
-    Also returns the number of executions read.
+    Like CancelJob, it reads only the newest execution, or up to HISTORY_SEARCH_MAX if older ones may be unfinished.
     """
     job_key = keys.pack_id(job)
     if any(with_prefix(view, view.tables.unfinished, job_key)) or _has_pending_runs(view, job):
@@ -138,7 +138,7 @@ def _with_history(view: View, step: Step[int]) -> Step[int]:
 def _oldest_first(
     view: View, action: bulk_pb2.BulkAction, passed: int, limit: int, max_cost: int
 ) -> tuple[dict[int, bytes], int]:
-    """Finds items in ascending order of id, as a replay needs them.
+    """Finds items in ascending order of id, so that dead letters are replayed in their original order.
 
     Scans only run from newest to oldest. This function therefore scans growing windows of ids and reverses each, until
     a window exceeds the limit or the budget.

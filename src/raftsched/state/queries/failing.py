@@ -1,8 +1,8 @@
 """Finds the jobs that are currently failing, by searching the newest failures.
 
 A job is failing while an execution that has failed is still being retried. A dead letter that has been neither replayed
-nor discarded counts too: until the job succeeds again, or for a day if the job is a one-off. The execution index lets
-the search skip any number of successes without reading them.
+nor discarded counts too: until the job succeeds again, or for a day if the job is a one-off. The execution index, which
+lists executions by state, lets the search skip any number of successes without reading them.
 """
 
 from dataclasses import dataclass
@@ -19,7 +19,8 @@ from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# Each of the three searches in `failing_jobs` stops at this many executions, or this much work in roughly microseconds.
+# `failing_jobs` runs three searches: for dead letters, for executions that wait for a retry, and for retries that are
+# ready or leased. Each stops at this many executions, or this much work in roughly microseconds.
 MAX_FOUND = 2_000
 MAX_WORK = 30_000
 _FOUND_WORK = 20
@@ -49,9 +50,9 @@ class Failing(NamedTuple):
 
 
 class Streak(NamedTuple):
-    """The number of a job's failed executions since its last success, and their start.
+    """The number of a job's failed executions since its last success, and the time at which the first of them began.
 
-    If `is_partial`, a lower bound.
+    If `is_partial`, the count stopped at MAX_STREAK_LINKS executions, and the streak may be longer.
     """
 
     executions: int
@@ -76,8 +77,8 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
             known.has_dead_letter |= _is_dead(execution_row)
         elif job not in jobs or not _is_dead(execution_row):
             jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
-    # A large backlog spends the third search's budget even without failures, so that alone does not make the result
-    # partial. A retry that fails again is found by the second search.
+    # The third search must read all ready executions, so a large backlog spends its budget even without failures. That
+    # alone does not make the result partial: a retry that it misses is found by the second search if it fails again.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
     return Failing([job for job in jobs.values() if job is not None], is_partial, work)
@@ -111,7 +112,10 @@ def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob 
 
 
 def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
-    """Whether the job has succeeded since the dead letter. Also true if the dead letter is too far back to matter."""
+    """Whether the job has succeeded since the dead letter.
+
+    Also true if that is not among its _RECOVERY_LINKS newest.
+    """
     if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
         return False
     for link, execution_row, _ in islice(chain(view, job, newest), _RECOVERY_LINKS):

@@ -19,8 +19,9 @@ def failure_of(view: View, execution: int, execution_row: bytes) -> FailureGroup
     if not error and not any(execution_row[rows.EXECUTION_FAILURES]):
         return None
     for attempt in shared_attempts.newest_first(view, execution):
-        # The execution's error may be the attempt's error prefixed with the cluster's reason for giving up, or that
-        # reason alone.
+        # The error's class is stored only with the attempt. The execution's error may be the attempt's error prefixed
+        # with the cluster's reason for giving up, or that reason alone, so the attempt's error is searched for within
+        # it.
         if attempt.outcome in _FAILED and (start := error.find(attempt.error)) >= 0:
             return group_of(attempt.error_class, error[start:])
     return group_of("", error)

@@ -1,4 +1,4 @@
-"""Reads the change feed and converts it to the events that WatchEvents streams.
+"""Reads the change feed, the stored record of recent changes to jobs and executions, for the API call WatchEvents.
 
 The feed has one row for each log entry that changed something. A row consists of sections, and each section becomes one
 event about jobs or executions of one namespace, queue and handler.
@@ -45,9 +45,9 @@ class FeedFilter:
 
 
 def with_successors(view: View, wanted: FeedFilter) -> FeedFilter:
-    """Returns the filter, extended by the jobs of each watched name that now belongs to a new job.
+    """Returns the filter, with further jobs for each of its `names` that has passed to a job that is not in it yet.
 
-    Old jobs stay in the filter, so that their deletion is reported too.
+    The name's earlier jobs stay in the filter, so that their deletion is reported too.
     """
     namespace, joining = wanted.namespace or DEFAULT_NAME, set[int]()
     for name in wanted.names:

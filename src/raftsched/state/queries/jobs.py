@@ -68,7 +68,11 @@ def get_job(view: View, job: int) -> JobRecord | None:
 
 
 def get_job_as_created(view: View, job: int) -> JobRecord | None:
-    """Returns a job that the newest log entry created, as it was before any Fire command in the same entry."""
+    """Returns a job that the newest log entry created, as it was before any Fire command in the same entry.
+
+    A job that is due at once may be created and fired in one entry. The response to the create still shows it as
+    waiting.
+    """
     job_key = keys.pack_id(job)
     if (job_row := view.get(view.tables.jobs, job_key)) is None:
         return None

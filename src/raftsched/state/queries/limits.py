@@ -11,8 +11,8 @@ from raftsched.store.environment import View
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import limit_pb2
 
-# A function that counts the leased or running executions under a limit, given the limit's slot number; see
-# state/scheduler/limits.py.
+# A function that counts the leased or running executions under a limit. It gets the limit's slot, the number that
+# identifies the limit in memory; see state/scheduler/limits.py.
 LeasedUnder = Callable[[int], int]
 
 _KINDS = {

@@ -33,7 +33,7 @@ def find_schedule(view: View, schedule: int) -> command_pb2.Schedule | None:
 
 
 def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
-    """Whether any of the jobs ran out of ticks before `now_ms`, and is about to be assigned its next one."""
+    """Whether any of the jobs ran out of ticks before `now_ms`, and is about to get its next one from new ticks."""
     return any(
         row.scheduled_for_ms < now_ms
         and view.get(view.tables.meta, meta_keys.meta_stamping(row.schedule)) is not None

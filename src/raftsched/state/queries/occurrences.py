@@ -3,11 +3,13 @@
 Four sources are merged by scheduled time:
 
 * The chain: the job's executions, each linked to the previous one. Those fired by the schedule are in order of time.
-* An index of the executions that are out of order: triggers, backfills, replays and runs started by upstreams.
+* An index of the executions that are out of order: triggers (manual runs), backfills, replays and runs started by
+  upstreams.
 * The ranges of skipped ticks.
 * The overlap queue, where occurrences wait for the previous run to finish.
 
-A page reads only its own rows, except that it may have to follow the chain past executions that are too new.
+A page reads only its own rows, except that it may have to follow the chain past executions whose times are after the
+page.
 """
 
 from __future__ import annotations
@@ -75,8 +77,8 @@ def list_occurrences(
 ) -> OccurrencePage:
     """Returns up to `limit` occurrences from `start_ms` on and before the position, newest first.
 
-    A skipped range that begins before `start_ms` is included if it reaches that time. A range still counts the ticks
-    that a backfill has run since, so an execution may be listed for the same time.
+    A skipped range that begins before `start_ms` is included if it reaches that time. A range does not shrink when a
+    backfill later runs some of its ticks, so an execution may be listed for a time within it.
     """
     scan = _OccurrenceScan(view, keys.pack_id(job), start_ms, position)
     items: list[OccurrenceRecord] = []
@@ -173,7 +175,10 @@ class _OccurrenceScan:
             execution = previous
 
     def _ran_ahead(self, execution: int, execution_row: bytes) -> bool:
-        """Whether the tick ran while the clock was ahead. Such an execution is listed from the out-of-order index."""
+        """Whether the tick ran early, while the replicated clock was ahead before a rewind.
+
+        Such an execution is listed from the out-of-order index.
+        """
         key = keys.extra_out_of_order(
             self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution)
         )
@@ -207,7 +212,8 @@ class _OccurrenceScan:
             row = rows.SkippedRow.unpack(value)
             if time_ms < from_ms:
                 return
-            # If a range's first tick was backfilled, the range is sorted 1 ms later, so that both records are listed.
+            # If a backfill has run the range's first tick, the range and that execution have the same time, and only
+            # one record is listed for each time. The range is sorted 1 ms later, so that both are listed.
             is_backfilled = row.count > 1 and self._has_out_of_order(time_ms)
             if row.last_scheduled_for_ms >= self._start_ms and time_ms + is_backfilled < self._before_ms:
                 yield time_ms + is_backfilled, _SKIPPED, time_ms, value
@@ -236,14 +242,15 @@ def range_over(view: View, job_key: bytes, time_ms: int) -> OccurrenceRecord | N
         row = rows.SkippedRow.unpack(value)
         if row.last_scheduled_for_ms >= time_ms:
             return OccurrenceRecord(first_ms, row.last_scheduled_for_ms, row.count, skipped=row.reason)
-        # Only single skipped triggers can lie inside a range, so any other record ends the search.
+        # The only records that can lie inside a range are single skipped triggers. Any other record that ends before
+        # `time_ms` shows that no earlier range reaches that time.
         if row.count > 1 or row.reason == execution_pb2.SKIP_REASON_UPSTREAM:
             break
     return None
 
 
 def has_missed_deadline(view: View, row: rows.ExecutionRow) -> bool:
-    """Whether the execution was cancelled by its start deadline, which also records its time as skipped."""
+    """Whether the execution was cancelled, and recorded as skipped, for not starting by its `start_deadline`."""
     is_tick, reason = row.cause in _OF_SCHEDULE, execution_pb2.SKIP_REASON_START_DEADLINE
     has_deadline = is_tick or row.cause == execution_pb2.EXECUTION_CAUSE_TRIGGER
     if row.status != ExecutionState.CANCELLED or row.attempt or not has_deadline:
@@ -268,9 +275,10 @@ def queued_ms(view: View, job_key: bytes) -> list[int]:
 
 
 def _merge_records(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:
-    """Reduces the records of one scheduled time to a single occurrence; None if a skipped range already covers it.
+    """Reduces the records of one scheduled time to a single occurrence.
 
     The newest execution wins. If it was cancelled before it started, the skip record with the reason wins instead.
+    Returns None if that record is a range that begins earlier, and so is listed at another time.
     """
     executions = [(number, value) for kind, number, value in found if kind == _EXECUTION]
     skips = [rows.SkippedRow.unpack(value) for kind, _, value in found if kind == _SKIPPED]

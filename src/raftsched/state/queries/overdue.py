@@ -1,8 +1,8 @@
 """Evaluates the time-based alert rules for one job: NEVER_STARTED, RUNS_TOO_LONG and SILENT (no recent success).
 
 The search returns the time since which the job has been waiting to start, running, or without a success. The caller
-compares that time with the rule's threshold. For a dependent job, the search also covers its ancestors: its upstreams,
-their upstreams and so on. A root is an ancestor without upstreams.
+compares that time with the rule's threshold. A dependent job has no schedule of its own to be late for, so the search
+also covers its ancestors: its upstreams, their upstreams and so on. A root is an ancestor without upstreams.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -54,7 +54,7 @@ class _HistoryPosition(NamedTuple):
 class OverdueSearch:
     """Searches the history of one job and of its ancestors. `examined` counts the rows read.
 
-    The search of an ancestor is another instance, which charges its reads to the original search.
+    Each ancestor has its own OverdueSearch, whose reads are added to the `examined` of the original search.
     """
 
     def __init__(
@@ -77,10 +77,13 @@ class OverdueSearch:
         return self._wait is not None and self._job.state not in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
     def since(self, kind: int, known: Since | None, *, is_open: bool = False) -> Since | None:
-        """Returns since when the condition of this alert kind has been true; None if it cannot begin without a change.
+        """Returns since when the condition of this alert kind has been true, or from when it will be.
 
-        `known` is the result of an earlier search. It preserves what lies beyond this search's depth, or what retention
-        has removed since. `is_open` says that `known` has raised an alert.
+        Returns None if time alone cannot make it true, as for a job that has nothing due or running.
+
+        `known` is the result of an earlier search of this job. It is used if its execution is now too far back for this
+        search, or if retention has removed its cause. `is_open` says that `known` has raised an alert that is still
+        open.
         """
         if self._job.state == rows.JOB_CANCELLED:
             return None
@@ -166,15 +169,15 @@ class OverdueSearch:
         return position, 0
 
     def _without_success(self, known: Since | None) -> list[Since]:
-        """Returns the occurrences since the last success.
+        """Returns the due times of the job's occurrences that have not succeeded since its last success.
 
-        For one that was due earlier, the time is that success's end.
+        A due time before the end of that success is replaced by that end.
         """
         job = self._job
         missed: list[Since] = []
         success_ms = 0
-        # Skips count from the last success. If the search ends before it finds one, they count from the oldest
-        # execution read, because an older one may have succeeded.
+        # Only skips after the last success count. If the search ends before it finds a success, only skips after the
+        # oldest execution read count, because a success that was not read may have followed the earlier skips.
         position = _HistoryPosition(job.last_execution)
         for number, execution in self._history():
             if execution.status == ExecutionState.SUCCEEDED:
@@ -237,15 +240,16 @@ class OverdueSearch:
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
 
     def _roots_due_ms(self) -> int:
-        """Returns when a one-off dependent job is due: with its last root, or its first under ANY_SUCCESS."""
+        """Returns when a one-off dependent job is due: with its last root, or its first if one success suffices."""
         times_ms = [one._job.scheduled_for_ms + one._jitter_ms for one in self._ancestors if one._wait is None]
         needs_one = self._wait is not None and self._wait.rule == Rule.ANY_SUCCESS
         return (min if needs_one else max)(times_ms, default=0)
 
     def _ticks_of_roots(self, after: _HistoryPosition, known: Since | None) -> Iterator[Since]:
-        """Yields the roots' ticks after a position.
+        """Yields the due times of the roots' ticks after a position in this job's history.
 
-        A recurring dependent job should run for each, even if it never fired.
+        A recurring dependent job should run for each of these ticks, even if the root skipped it or has not fired it
+        yet.
         """
         after = after._replace(time_ms=max(after.time_ms, self._job.created_ms - 1))
         for root in self._ancestors:

@@ -6,7 +6,8 @@ from typing import Generic, TypeVar
 Item = TypeVar("Item")
 Position = TypeVar("Position")
 
-# A page stays below the 4 MiB that gRPC clients accept by default, even though messages are larger than stored rows.
+# gRPC clients accept 4 MiB by default. A page is measured by its stored rows, which are smaller than their messages, so
+# it gets half of that.
 PAGE_MAX_BYTES = 2 * 1024 * 1024
 
 

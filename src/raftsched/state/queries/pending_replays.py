@@ -53,13 +53,15 @@ def _outcomes(view: View, job_key: bytes, wait: Wait) -> dict[bytes, Outcome]:
 def _is_final(view: View, upstream: bytes, outcome: Outcome, may_unblock: dict[bytes, bool]) -> bool | None:
     """Whether no replay in progress can change this outcome.
 
-    None if the upstream's own rule must be evaluated first.
+    Returns None if the upstream is UPSTREAM_FAILED itself, and `may_unblock` does not yet say whether a replay can
+    unblock it.
     """
     job_row = view.get(view.tables.jobs, upstream) if outcome.ended != Ended.SUCCEEDED else None
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return True
     if (execution_row := last_execution_row(view, job_row)) is not None:
-        # A replay that has already succeeded counts too, because its outcome reaches downstreams only in later entries.
+        # An execution newer than the one that gave the outcome is a replay. It can still change the outcome even if it
+        # has already succeeded, because a success reaches downstreams only in later log entries.
         is_newer = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]) > outcome.execution
         return not is_newer or execution_row[rows.EXECUTION_STATUS] in _FAILED_REPLAY
     own = view.get(view.tables.waits, upstream + keys.NO_INSTANCE)

@@ -23,7 +23,8 @@ def list_queues(
     """Returns up to `limit` queues whose names follow `after`. With `busy`, omits idle queues that are not paused."""
     start = max(prefix, after + "\0")
     without_jobs = (name for name in [*figures.live.pauses, *figures.live.worker_groups.queues] if name >= start)
-    # The factor is 2 because a name may occur twice: once as paused and once as served.
+    # Only as many paused or served queues are taken as the page can examine, plus one to detect a next page. The number
+    # is doubled because a name may occur twice: once as paused and once as served.
     merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
     items: list[QueueStats] = []
     examined = 0

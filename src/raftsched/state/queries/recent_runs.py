@@ -17,7 +17,8 @@ def recent_runs(view: View, job: JobRecord, count: int) -> list[Found | rows.Ski
 
     An execution's time is when it fired.
     """
-    # Twice as many links are read, because each execution may be preceded by a gap that retention has left.
+    # `chain` yields an item without a row for each gap that retention has left in the job's history. At worst a gap
+    # precedes each execution, so twice as many items are read.
     links = islice(chain(view, job.id, job.row.last_execution), 2 * count)
     executions: Iterator[Found | rows.SkippedRow] = ((execution, row) for execution, row, _ in links if row is not None)
     skips = (rows.SkippedRow.unpack(value) for _, value in skips_before(view, keys.pack_id(job.id), keys.MAX_ID))

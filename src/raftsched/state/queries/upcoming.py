@@ -1,4 +1,4 @@
-"""Counts a queue's work that is not due yet: retries and scheduled jobs. A count stops after about 40 ms."""
+"""Counts a queue's work that is not due yet: retries, and jobs' future runs. A count stops after about 40 ms."""
 
 from collections.abc import Iterator
 from functools import cache

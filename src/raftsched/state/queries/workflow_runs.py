@@ -1,8 +1,8 @@
 """Derives the runs of a workflow from the occurrences of its steps. A run itself is not stored.
 
 A run consists of the steps' occurrences with the same scheduled time, and has one cell for each step. Each step is a
-job, and a root is a step without upstreams. For each run, a dependent step stores an instance: its count of the
-upstreams' outcomes so far.
+job, and a root is a step without upstreams. A step's record in a run is its execution, or its entry as skipped or in
+the overlap queue. For each run, a dependent step also stores an instance, which counts the upstreams' outcomes so far.
 """
 
 from collections import defaultdict
@@ -49,7 +49,8 @@ _OF_UNFIRED_JOB = {
 }
 _BUSY = frozenset({states.RUN_STATE_PENDING, states.RUN_STATE_RUNNING, states.RUN_STATE_RETRYING})
 UNFINISHED = _BUSY | {states.RUN_STATE_WAITING, states.RUN_STATE_PAUSED}
-# The state of a finished run, by the first of these states that any of its steps has.
+# Maps a step's state to the state of a finished run. The first entry that any step has applies; with none, the run has
+# succeeded.
 _ENDS = {
     states.RUN_STATE_FAILED: states.RUN_STATE_FAILED,
     states.RUN_STATE_CANCELLED: states.RUN_STATE_CANCELLED,
@@ -118,7 +119,10 @@ class Graph:
 
     @property
     def is_paused(self) -> bool:
-        """Whether all roots that can still fire are paused or, if none can, all other steps that can still start."""
+        """Whether the workflow is paused: all its roots that can still fire are paused.
+
+        If no root can fire any more, the other steps that can still start must all be paused instead.
+        """
         live = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
         for jobs in (self.roots, self.jobs):
             if found := {row.state for row in jobs.values()}.intersection(live):
@@ -178,7 +182,8 @@ class Graph:
         return cells | dict.fromkeys(pending_among(self.view, node.job, unrun) if unrun else (), pending)
 
     def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
-        # All executions of a dependent job are in the index by scheduled time, so its linked list need not be scanned.
+        # A root's executions are found through their linked list. Those of a dependent job are all in a separate index
+        # by scheduled time, so its list is not scanned, which 0 requests.
         chain = self.roots[job].last_execution if job in self.roots else 0
         position: OccurrencePosition | None = OccurrencePosition(before_ms, chain)
         while position is not None:
@@ -201,7 +206,8 @@ class Graph:
     def _run(self, time_ms: int, cells: list[Cell | None], queued: "_QueuedOutcomes") -> Run:
         """Builds a run, filling in the steps without a record.
 
-        Such a step is waiting only if the run can still reach it.
+        Such a step is waiting if it is about to start, or if a step upstream of it is unfinished or has an outcome that
+        has not propagated yet. Otherwise it will not start in this run.
         """
         reaching = []
         for position, node in enumerate(self.nodes):
@@ -219,7 +225,11 @@ class Graph:
         return Run(time_ms, self._infer_successes(filled))
 
     def _may_start(self, node: GraphNode, time_ms: int) -> bool:
-        """Whether a step needs no further upstream: its tick has yet to fire, or its rule is decided."""
+        """Whether a step without a record is about to get one, without waiting for a further upstream.
+
+        That is true of a root that has yet to fire this tick, and of a dependent step whose rule is already met or can
+        no longer be met.
+        """
         if node.row is None:
             return False
         if node.wait is None:
@@ -248,7 +258,7 @@ class Graph:
         return Instance.unpack(value) if value is not None else Instance()
 
     def _infer_successes(self, cells: list[Cell]) -> list[Cell]:
-        """Sets `has_succeeded` on each step without a record that is upstream of a started ALL_SUCCESS step."""
+        """Sets `has_succeeded` on each step without a record whose success a started downstream required."""
         started = [position for position, cell in enumerate(cells) if cell.execution]
         while started:
             node = self.nodes[started.pop()]
@@ -260,7 +270,10 @@ class Graph:
 
 
 class _QueuedOutcomes:
-    """The outcomes and skips in the dependency work queue. They have yet to propagate, and may start a downstream."""
+    """The outcomes and skips that have yet to reach their downstreams, and may start one.
+
+    They wait in the dependency work queue, a stored queue of which each log entry processes a bounded part.
+    """
 
     def __init__(self, view: View) -> None:
         work = list(islice(queued_dependency_work(view), _MAX_WORK_ITEMS_READ))

@@ -20,7 +20,8 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.table import ExecutionReader, IdRange, beyond_gap
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# The number of consecutive ids that are read at once. It must divide the size of a section of the execution index.
+# The number of consecutive ids that are read at once. It must divide 1,024, the number of ids in one bitmap of the
+# execution index, so that no read spans two bitmaps.
 _WINDOW = 128
 _WINDOW_COST = 15
 # The most links of a job's history that are followed to find where a scan starts.
@@ -124,7 +125,7 @@ def _link_until(view: View, job: int, newest_id: int) -> int | None:
 
 
 class _Search:
-    """A scan across jobs. It reads the executions that the index cannot rule out, and all that are not indexed yet."""
+    """A scan across jobs. It reads the executions that the index cannot rule out or does not cover yet."""
 
     def __init__(self, view: View, matcher: ExecutionMatcher) -> None:
         self._view = view

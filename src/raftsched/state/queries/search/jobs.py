@@ -12,7 +12,8 @@ from raftsched.v1 import job_pb2
 
 # The due time that a scan position has for jobs without a next run, so that they sort last.
 NEVER_MS = keys.MAX_ID
-# A placeholder job id for all retries of a shard at one time. In the due index they follow the jobs of that time.
+# In the due index, a shard's retries follow its jobs of the same due time. A scan position passes all these retries at
+# once, with this placeholder as their job id.
 _RETRIES = keys.MAX_ID
 
 

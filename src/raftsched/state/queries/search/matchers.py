@@ -17,7 +17,7 @@ LOOKUP_COST = 3
 DECODE_COST = 6
 FAILURE_COST = 15
 # Case folding is limited to Latin, Greek and Cyrillic letters, which fold alike in every Python version. Nodes may run
-# Pythons with different Unicode tables.
+# Pythons with different Unicode tables, and a filter must match the same items on each.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
 _OF_FIRED = (
     job_pb2.JOB_STATE_ACTIVE,
@@ -28,7 +28,10 @@ _OF_FIRED = (
 
 
 class _Matcher:
-    """Evaluates the conditions that job and execution filters share. It caches lookups, so a write invalidates it."""
+    """Evaluates the conditions that job and execution filters share.
+
+    It caches its lookups, so it must not be used after the store has changed.
+    """
 
     def __init__(self, view: View, wanted: job_pb2.JobFilter | execution_pb2.ExecutionFilter) -> None:
         # The cost since the last call of `take_cost`. Scans add the cost of their own reads.
@@ -58,7 +61,7 @@ class _Matcher:
         return known
 
     def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
-        """Whether the job's name and labels, which are at the end of its row, match."""
+        """Whether the job's name and labels, which are at the end of its row, match the filter."""
         for packed in self._packed_labels:
             if packed not in job_row:
                 return False
@@ -134,7 +137,10 @@ class ExecutionMatcher(_Matcher):
         self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
 
     def kinds(self) -> list[int] | None:
-        """Returns the index's bitmaps that cover all matches; None if successes can match, which have none."""
+        """Returns the kinds of execution, mostly states, whose bitmaps in the execution index cover all matches.
+
+        Returns None if an execution that succeeded without a failure can match, because the index does not list those.
+        """
         if ExecutionState.SUCCEEDED in self._states and not self._needs_error:
             return None
         kinds = [kind for kind in execution_index.KINDS if kind in self._states]
@@ -146,7 +152,7 @@ class ExecutionMatcher(_Matcher):
         return self.since_ms <= latest_ms and earliest_ms < self.until_ms
 
     def may_match(self, segment: execution_columns.Segment) -> bool:
-        """Whether any execution in a segment (a run of consecutive ids) can match, judging by its columns alone."""
+        """Whether any execution in a segment can match. This is a cheap check that does not build their rows."""
         self.cost += LOOKUP_COST
         if segment.status not in self._states or not any(map(segment.jobs.__contains__, self._job_keys)):
             return False
@@ -197,7 +203,7 @@ def _folded(text: str) -> str:
 
 
 def _without_slash_spaces(text: str) -> str:
-    """Removes spaces around slashes, because users type "import / prices" both with and without them."""
+    """Removes spaces around slashes. A step's title is "workflow / step", which users also type as "workflow/step"."""
     return text.replace(" /", "/").replace("/ ", "/")
 
 
