@@ -31,7 +31,8 @@ ATTEMPTS_KEPT = 5
 
 RAISED, RESOLVED, TEST = "alert.raised", "alert.resolved", "test"
 
-# These breaches are caused by a command, so the state machine raises their alerts while it applies the command.
+# A command causes the conditions of these kinds of rule, so the state machine raises their alerts while it applies the
+# command.
 IMMEDIATE_KINDS = (
     alert_pb2.ALERT_KIND_STARTS_LATE,
     alert_pb2.ALERT_KIND_REPEATED_FAILURES,
@@ -39,8 +40,9 @@ IMMEDIATE_KINDS = (
     alert_pb2.ALERT_KIND_SKIPPED,
 )
 FAILURE_KINDS = (alert_pb2.ALERT_KIND_REPEATED_FAILURES, alert_pb2.ALERT_KIND_DEAD_LETTER)
-# These breaches are caused by the passing of time, so the leader must scan for them.
+# The passing of time causes the conditions of these kinds of rule, so the leader must scan for them.
 TIMED_KINDS = (alert_pb2.ALERT_KIND_NEVER_STARTED, alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_SILENT)
+# The skip reasons that a rule of the kind SKIPPED watches by default.
 UNWANTED_SKIPS = (
     execution_pb2.SKIP_REASON_OVERLAP,
     execution_pb2.SKIP_REASON_CATCH_UP,

@@ -1,7 +1,8 @@
 """Classifies the kinds of bulk action, and numbers the items that an action scans.
 
 A bulk action applies one operation to every job or execution that matches a filter. It scans the ids from 1 to its
-`newest_id`. An action that cancels executions then also scans the jobs that were due but had not fired.
+`newest_id`, the newest job or execution that it may change. An action that cancels executions then also scans its *due
+jobs*: a range of ids of jobs that were due but had not fired, and so had no execution to cancel.
 """
 
 from raftsched.v1 import bulk_pb2
@@ -16,9 +17,7 @@ ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
 
 
 def scan_length(action: bulk_pb2.BulkAction) -> int:
-    """Returns the number of positions that the action scans: the ids up to `newest_id`, then the ids of its
-    due jobs.
-    """
+    """Returns the number of positions that the action scans: the ids up to `newest_id`, then those of its due jobs."""
     due = action.due_jobs
     return action.newest_id + (due.last_job_id - due.first_job_id + 1 if action.HasField("due_jobs") else 0)
 

@@ -1,4 +1,7 @@
-"""Calendars: sets of days and time windows, such as holidays. A schedule excludes or moves its ticks within them."""
+"""Calendars: sets of days and time windows, such as holidays.
+
+If a tick falls within a calendar that its schedule uses, the tick is either excluded or moved to a later day.
+"""
 
 from bisect import bisect_right
 from collections.abc import Iterable

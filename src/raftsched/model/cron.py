@@ -97,7 +97,8 @@ class CronExpression:
     nth_weekdays: frozenset[tuple[int, int]]
     # True if a day must match both day fields, and False if one is enough.
     both_days: bool
-    # True if neither minute nor hour begins with `*`. `tick_search.py` explains what that means when clocks change.
+    # True if neither minute nor hour begins with `*`. Such an expression names times of day, and by default still fires
+    # once when a clock change skips or repeats its time; see `tick_search.py`.
     fixed_time: bool
     # The expression has six fields.
     has_seconds: bool
@@ -181,7 +182,10 @@ class CronExpression:
                 yield hour_s + second
 
     def fires(self) -> bool:
-        """Whether any day of any year matches. Within 400 years every month begins on every day of the week."""
+        """Whether any day of any year matches.
+
+        It tries each month with each first weekday, since every such combination occurs in some year.
+        """
         return any(
             self.days_of_month(weekday, length)
             for month in self.months

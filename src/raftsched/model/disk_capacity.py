@@ -4,6 +4,7 @@
 
 * `free` is the free space of the file system.
 * `reusable` is space in the node's own files that it can use again, such as the pages of deleted rows.
+* The *usable* space is what the node can count on from both; see `usable_bytes`.
 * The *reserve* is the usable space that new work must not consume.
 * The *ballast* is a placeholder file that an operator can delete to start a node on a completely full disk.
 """
@@ -11,7 +12,7 @@
 # The reserve covers the log, which may grow by 256 MiB, and lets existing jobs run and be deleted.
 _MIN_RESERVE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
-# A node warns when less than a tenth of its disk is usable. On a large disk, this much is enough.
+# A node warns when less than a tenth of its disk is usable, unless at least this much is.
 _AMPLE_BYTES = 10 << 30
 _MAX_BALLAST_BYTES = 128 << 20
 # Smaller amounts are not worth releasing, because every commit frees some pages that the next commits need again.
@@ -24,9 +25,10 @@ def default_reserve(total: int) -> int:
 
 
 def usable_bytes(free: int, reusable: int) -> int:
-    """Returns the space that the node can count on. Here `reusable` includes the ballast.
+    """Returns the space that the node can count on: `free + reusable`, but at most four times `free`.
 
-    The log and large payloads can use little of the reusable space, so at least a quarter of the result must be `free`.
+    The cap is needed because the log and large payloads can use little of the reusable space. Here `reusable` includes
+    the ballast.
     """
     return min(free + reusable, 4 * free)
 
@@ -42,7 +44,7 @@ def is_nearly_short(usable: int, total: int, reserve: int) -> bool:
 
 
 def bytes_to_release(free: int, reusable: int, reserve: int) -> int:
-    """Returns how many bytes the state's file should release to the file system.
+    """Returns how many bytes of reusable space the state's file should release to the file system, to raise `free`.
 
     The target for `free` is half of `free + reusable`, or three quarters of the reserve if that is less.
     """

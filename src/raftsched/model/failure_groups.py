@@ -1,6 +1,7 @@
 """Groups similar errors: those of one class whose summary lines differ only in numbers, ids and addresses.
 
-Bulk actions match by group inside the state machine, so a change to these rules needs a new level (see `levels.py`).
+A running bulk action may have a group's id in its filter, which any node may have to evaluate once it is the leader.
+All nodes must therefore compute the same ids, and a change to these rules needs a new level (see `levels.py`).
 """
 
 import re
@@ -10,7 +11,8 @@ from typing import NamedTuple
 
 GROUP_ID_LENGTH = 12
 LINE_MAX_LENGTH = 200
-# The input is truncated later than the pattern, so that ids of different lengths give the same truncated pattern.
+# A line is first cut to this length, and cut to LINE_MAX_LENGTH only after its ids are replaced by `*`. With a single
+# early cut, ids of different lengths would shift the end, and give equal errors different patterns.
 _READ_LENGTH = 2 * LINE_MAX_LENGTH
 _BLANKS = " \t\r\n"
 _VARYING = re.compile(
@@ -34,8 +36,9 @@ class FailureGroup(NamedTuple):
 
 
 def main_line(error: str) -> str:
-    """Returns a one-line summary: the first line, plus the last line if the first ends in a colon like a
-    traceback's.
+    """Returns a one-line summary of an error, which is its first line.
+
+    If that ends in a colon, as a traceback's first line does, the last line is appended.
     """
     first, _, rest = error.strip(_BLANKS).partition("\n")
     first = first.rstrip(_BLANKS)

@@ -26,8 +26,8 @@ def token_hash(token: str) -> bytes:
 def has_role(grant: Grant, needed: int) -> bool:
     """Whether the grant includes the role `needed`.
 
-    Roles are ordered from viewer to admin, and each includes the lower ones. The worker role is separate: it includes
-    no other, and only an admin includes it.
+    The roles viewer, operator, editor and admin each include those before them. The worker role is separate: it
+    includes no other, and only an admin includes it.
     """
     if ROLE_WORKER in (grant.role, needed):
         return grant.role in (needed, ROLE_ADMIN)

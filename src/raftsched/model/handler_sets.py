@@ -53,7 +53,7 @@ ANY_HANDLER = HandlerSet((), all_but=True)
 
 
 class UnservedReason(Enum):
-    """The reason why no worker of a queue can run an execution."""
+    """The reason why no worker of a queue can run an execution: the queue has no workers, or none that is suitable."""
 
     WORKER = auto()
     # The queue has workers, but their tokens restrict all of them to other namespaces.

@@ -7,8 +7,8 @@ from http import HTTPStatus
 
 from raftsched.model.limits import BACKOFF_MAX_MS
 
-# These bounds are far above those of web servers and proxies, because rejecting a response would cause the request to
-# be sent again.
+# These bounds are far above those of web servers and proxies, because a rejected response counts as a failure, and the
+# request would be sent again although the server has handled it.
 HEADER_MAX_BYTES = 4 << 20
 HEADERS_MAX = 10_000
 # The statuses below 500 that are worth a retry, with or without Retry-After.

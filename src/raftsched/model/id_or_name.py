@@ -17,7 +17,8 @@ class Candidates:
     number: int
     # The namespace of the job or workflow whose id is `number`; None if there is none.
     namespace_of_id: str | None
-    # The id of the job or workflow named `word`, in the call's namespace or else in "default"; 0 if there is none.
+    # The id of the job or workflow named `word` in the call's namespace, which is "default" if the call specifies none;
+    # 0 if there is none.
     id_of_name: int
 
     def means_name(self, namespace: str, option: str) -> bool:

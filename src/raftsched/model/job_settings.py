@@ -43,7 +43,8 @@ class Setting:
     topic: Topic | None = None
     help: str = ""
     _: KW_ONLY
-    # The minimum and maximum of the value, or of a text's length. Nodes validate a setting with bounds generically.
+    # The minimum and maximum of the value, or of a text's length. If they are given, nodes check them without any code
+    # specific to the setting.
     bounds: tuple[int, int] | None = None
     # The kinds of job that must not have the setting, each with its description for the error message.
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
@@ -52,7 +53,8 @@ class Setting:
     # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may
     # also have a 0 if `zero` is set.
     written: tuple[int, int | None] = (0, None)
-    # If 0 selects the default: a description of that default, shown as a warning to a user who writes 0.
+    # If the value 0 selects the setting's default: a description of that default, shown as a warning to a user who
+    # writes 0.
     zero: str = ""
     # The option with its placeholder, and the label in `job get`. Empty if they are derived from the name.
     option: str = ""

@@ -41,9 +41,9 @@ class Release:
     pins_level: bool = False
 
     def at_level(self, level: int) -> "Release":
-        """Returns the release as limited by a state at `level`.
+        """Returns the release without the levels below `level`, which the node's state has reached.
 
-        A level never falls, so the lower levels are ruled out.
+        A level never falls, so the node can no longer run those.
         """
         return replace(self, lowest=max(self.lowest, level))
 

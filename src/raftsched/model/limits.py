@@ -6,7 +6,8 @@ HOUR_MS = 60 * MINUTE_MS
 DAY_MS = 24 * HOUR_MS
 YEAR_MS = 365 * DAY_MS + 6 * HOUR_MS
 
-# The clock of a node that accepts a request is within this distance of the replicated clock. Nodes aim for two seconds.
+# The clock of a node that accepts a request is assumed to be within this distance of the replicated clock. Nodes aim to
+# stay within two seconds.
 CLOCK_SKEW_MS = MINUTE_MS
 
 # A DNS label's length: namespaces and queues end up in metric labels, host names and file names.
@@ -27,12 +28,13 @@ PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
-# The independent creates in one BulkCreateJobs call. Each is a separate command, and one response covers them all.
+# The most independent creates in one BulkCreateJobs call. It is below BATCH_MAX_JOBS, because each is a separate
+# command, and one response must have the results of all.
 BULK_MAX_REQUESTS = 1_000
 
-# The upstreams of one job. A lease lists them all to the worker.
+# The most upstreams of one job. Each lease of the job's executions lists them all to the worker.
 UPSTREAMS_MAX_COUNT = 500
-# The total dependencies in one create. Each writes two rows, all within one log entry.
+# The most dependencies of all jobs in one create. Each writes two rows, all within one log entry.
 EDGES_MAX_COUNT = 50_000
 WORKFLOW_MAX_NODES = 10_000
 NODE_NAME_MAX_LENGTH = 100
@@ -92,29 +94,33 @@ CALENDAR_DATES_MAX = 5_000
 CALENDAR_WINDOWS_MAX = 1_000
 # A window must be well below a century, because a schedule without a tick for that long counts as ended.
 CALENDAR_WINDOW_MAX_MS = 50 * YEAR_MS
-# Moving ticks to another day suits only schedules with few ticks a day. A more frequent schedule must exclude them.
+# A calendar may move ticks to another day only in a schedule with at most this many ticks a day. In a more frequent
+# schedule, it can only exclude them.
 MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
 
-# The leases that an execution may lose, for any reason, before it becomes a dead letter. From level 2 on, suspicion.py
-# stops an execution that crashes workers sooner.
+# The leases that an execution may lose, for any reason, before it becomes a dead letter. From level 2 on, an execution
+# that crashes its workers becomes one after fewer; see suspicion.py.
 MAX_LOST_LEASES = 20
 # An error message is read by people. A stack trace fits, but a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
 # The tail of an attempt's output that is kept: about a hundred lines.
 OUTPUT_MAX_BYTES = 8 * 1024
-# A typical pagination cursor of a storage service fits several times.
+# The checkpoint that a handler saves with its progress. A typical pagination cursor of a storage service fits several
+# times.
 PROGRESS_MAX_BYTES = 4 * 1024
 PROGRESS_MESSAGE_MAX_LENGTH = 500
 RETENTION_AGE_MIN_MS = SECOND_MS
 RETENTION_AGE_MAX_MS = 10 * YEAR_MS
-# Finding the oldest execution to keep reads this many executions.
+# The most executions that a job's retention may keep by number. Finding the oldest one to keep reads all of them.
 RETENTION_EXECUTIONS_MAX = 100_000
 DEDUP_KEY_MAX_LENGTH = 200
-# The outcome of each request may contain a result of the maximum size.
+# The most claims and completions of dedup keys in one call. The response may have a result of the maximum size for
+# each.
 DEDUP_BULK_MAX_REQUESTS = 250
-# A claim must outlast any retry. Keys that are needed for more than a year belong in a database.
+# How long a dedup key, with which a handler performs a side effect only once, is kept. It must outlast the execution's
+# retries. Keys that are needed for more than a year belong in a database.
 DEDUP_KEEP_MIN_MS = SECOND_MS
 DEDUP_KEEP_DEFAULT_MS = 7 * DAY_MS
 DEDUP_KEEP_MAX_MS = YEAR_MS
@@ -131,8 +137,8 @@ OVERLAP_LIMIT_MAX = 1_000
 # An occurrence counts as missed only if it fires later than this. The margin allows for a busy node, and exceeds the
 # steps in which the replicated clock advances.
 MISSED_AFTER_MS = SECOND_MS
-# With CATCH_UP_POLICY_NONE, an occurrence still runs if it is at most this late and was not missed during a pause. This
-# keeps a leader election from skipping runs.
+# The catch-up policy NONE skips missed occurrences, but still runs one that is at most this late and was not missed
+# during a pause. This keeps a leader election from skipping runs.
 CATCH_UP_NONE_WINDOW_MS = MINUTE_MS
 # At most this many of a job's latest missed occurrences run: a week at one per minute. Tick tables keep as many past
 # ticks.
@@ -152,14 +158,14 @@ SESSION_QUEUES_MAX = 64
 SESSION_HANDLERS_MAX = 10_000
 NODE_ID_MAX = 65_535
 
-# The number of rate and concurrency limits. It exceeds any cluster's number of workers, and is small enough to keep all
-# limits in memory.
+# The most rate and concurrency limits in a cluster. It is small enough to keep all limits in memory.
 LIMITS_MAX = 10_000
 CONCURRENCY_MAX = 1_000_000
 RATE_PER_S_MIN = 0.001
 RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
-# A tenant's weight is its round-robin quantum. A larger quantum would keep other tenants waiting too long.
+# A tenant's weight is the number of its executions that are leased in one round of the round-robin. A larger weight
+# would keep other tenants waiting too long.
 WEIGHT_MAX = 100
 # The store uses a concurrency key and its namespace in a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100

@@ -62,5 +62,6 @@ class Meter:
         return {labels: one for labels, one in self._series.copy().items() if abs(now_ms - one.last_ms) < IDLE_MS}
 
 
-# The type of `Meter.read`, and of the functions that replace it.
+# The type of `Meter.read`. A metrics scrape may pass another function of this type, to adjust the series that it
+# reports.
 Reader = Callable[[Meter, int], dict[Labels, Series]]

@@ -42,8 +42,10 @@ class Plan:
         return range(first_ms, end_ms, self.every_ms)[:count]
 
     def marks(self, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
-        """Returns the schedule's annotations in the range, and whether the list is complete; see
-        `annotations_between`.
+        """Returns the schedule's annotations in (after_ms, until_ms], and whether the list is complete.
+
+        An annotation says where a clock change, a calendar or an exclusion affects the ticks; see
+        schedule_annotations.py.
         """
         return annotations_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
 

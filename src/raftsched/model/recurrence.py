@@ -8,14 +8,20 @@ from raftsched.model.cron import DAY_S, CronExpression, parse_cron
 
 
 class Gap(IntEnum):
-    """The policy for a fixed time of day that the clocks skip; numbered as raftsched.v1.GapPolicy."""
+    """The policy for a fixed time of day that the clocks skip; numbered as raftsched.v1.GapPolicy.
+
+    The tick fires right after the clock change (SHIFT), or not at all (SKIP).
+    """
 
     SHIFT = 1
     SKIP = 2
 
 
 class Fold(IntEnum):
-    """The policy for a fixed time of day that occurs twice; numbered as raftsched.v1.FoldPolicy."""
+    """The policy for a fixed time of day that occurs twice; numbered as raftsched.v1.FoldPolicy.
+
+    The tick fires the first time, the last time, or both times.
+    """
 
     FIRST = 1
     LAST = 2

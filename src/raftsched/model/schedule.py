@@ -24,8 +24,8 @@ EXTEND_TICKS = 512
 TICK_HORIZON_MS = 400 * DAY_MS
 # This many ticks are computed even beyond the horizon, for schedules with rare ticks such as 29 February.
 MIN_TICKS = 4
-# A batch ends after this many candidates (times that the expression matches), even if exclusions left few ticks. The
-# leader sends no heartbeats while it computes a batch.
+# A batch ends after this many candidates (times that the expression matches), even if exclusions left few ticks.
+# Computing a batch must be quick, because the leader sends no heartbeats meanwhile.
 BATCH_MAX_CANDIDATES = 10_000
 
 
@@ -91,8 +91,9 @@ def initial_ticks(schedule: CronSchedule, now_ms: int, zones: ZoneData = TZDATA)
 
 
 def recent_ticks(schedule: CronSchedule, now_ms: int) -> list[int]:
-    """Returns the ticks up to a node's `now_ms` that may still be in the future by the replicated clock,
-    which may lag.
+    """Returns the ticks of the CLOCK_SKEW_MS up to a node's `now_ms`.
+
+    A new tick table needs them too, because the replicated clock may lag, and they may still be in its future.
     """
     search = TickSearch(schedule, (now_ms - CLOCK_SKEW_MS) // 1000)
     return list(takewhile(lambda tick_ms: tick_ms <= now_ms, (tick_s * 1000 for tick_s in search)))

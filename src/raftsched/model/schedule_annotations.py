@@ -18,13 +18,21 @@ from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import FIRST_YEAR, TICKS_END_MS, Span, spans_of_year, year_bounds_s, year_of, zone
 
 MAX_ANNOTATIONS = 1_000
-# The maximum number of ticks that one search examines. It exceeds the furthest that a search may have to scan back for
-# moved ticks, which is a year of 96 ticks a day.
+# The maximum number of ticks that one search examines. A search must start early enough to see the ticks that a
+# calendar moves into its range. They move by at most a year, and only in schedules with at most 96 ticks a day, so this
+# limit covers them.
 MAX_EXAMINED_TICKS = 40_000
 
 
 class AnnotationKind(IntEnum):
-    """Numbered as raftsched.v1.ScheduleMarkKind."""
+    """What happens to the annotated ticks; numbered as raftsched.v1.ScheduleMarkKind.
+
+    * CLOCK_CHANGE: the clocks change, and every tick keeps its local time.
+    * GAP_SHIFTED, GAP_SKIPPED: a tick in a gap fires right after the gap, or not at all.
+    * FOLD_ONCE, FOLD_TWICE: a tick in a fold fires once, or both times.
+    * CALENDAR_MOVED, CALENDAR_EXCLUDED: a calendar moves ticks to a later day, or removes them.
+    * EXCLUDED: one of the schedule's `exclude` expressions removes ticks.
+    """
 
     CLOCK_CHANGE = 1
     GAP_SHIFTED = 2
@@ -38,7 +46,11 @@ class AnnotationKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Annotation:
-    """One annotation. raftsched.v1.ScheduleMark describes the fields."""
+    """One annotation, about `count` ticks. `note` describes it in a sentence.
+
+    `time_ms` is the time of the clock change, or of the first tick that was moved or excluded. `tick_ms` is when the
+    affected tick fires; None if it does not. `cause` is the calendar's name or the exclude expression.
+    """
 
     kind: AnnotationKind
     time_ms: int
@@ -63,9 +75,10 @@ def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) ->
 
 
 def clock_changes(time_zone: str, after_ms: int, until_ms: int) -> Iterator[Span]:
-    """Yields the spans that begin with a clock change in the range.
+    """Yields the spans (periods of constant UTC offset) that begin with a clock change in (after_ms, until_ms].
 
-    A fold is included if either pass of its repeated times overlaps the range.
+    A change that causes a fold is also included if the repeated local times overlap the range, the first or the second
+    time that they occur.
     """
     for year in range(year_of(after_ms // 1000), year_of(until_ms // 1000) + 1):
         for span in spans_of_year(time_zone, year):
@@ -131,7 +144,7 @@ def _clock_change_annotation(
 def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -> tuple[list[Annotation], bool]:
     """Returns the annotations of calendars and exclusions, and whether the list is complete.
 
-    It includes earlier ticks that move into the range.
+    The list also covers ticks from before the range that a calendar moves into it.
     """
     if not (schedule.calendars or schedule.exclude):
         return [], True

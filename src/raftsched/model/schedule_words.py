@@ -71,8 +71,9 @@ def _frequency(cron: CronExpression) -> str:
 
 
 def _every(numbers: Sequence[int], size: int, unit: str) -> str:
-    """Returns a phrase such as "every 5 minutes", or "" unless the steps stay even when they wrap around (*/7 does
-    not).
+    """Returns a phrase such as "every 5 minutes", or "" if the numbers are not evenly spaced from 0.
+
+    The spacing must continue into the next cycle: the minutes */7 do not qualify, because 56 is followed by 0.
     """
     step = size // len(numbers)
     if len(numbers) == 1 or list(numbers) != list(range(0, size, step)):

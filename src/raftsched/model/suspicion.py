@@ -13,8 +13,11 @@ only the culprit crashes a worker while it runs alone.
 | 5                   | alone on its worker                           |                                  |
 | 6                   | never: the execution becomes a dead letter    |                                  |
 
-Small groups skip step 3. A suspicion is stored in one byte: the high four bits are the step, and the low four bits are
-the base-2 logarithm of the group's size.
+A group's size is a power of two. If the worker had n executions leased at the second crash, it is about n^(2/3), and at
+most 256. The smaller group has about the square root of that size. A group of up to four skips row 3 of the table.
+
+A suspicion is stored in one byte: the high four bits are the row of the table, and the low four bits are the base-2
+logarithm of the group's size.
 """
 
 NONE = 0x00

@@ -26,10 +26,11 @@ from raftsched.model.zones import FIRST_YEAR, LAST_YEAR, TZDATA, Span, ZoneData,
 MOVE_MAX_DAYS = 366
 # A search pauses after this many candidates without a tick, so that no call takes long. The caller may resume it.
 SEARCH_MAX = 50_000
-# Every date falls on every day of the week within 40 years. So a schedule that has no tick for this many years never
-# fires again.
+# A schedule that has no tick for this many years counts as ended. The margin is ample, because every date falls on
+# every day of the week within 40 years.
 _MAX_YEARS_WITHOUT_TICK = 100
-# Zones differ from UTC, and clocks jump, by at most a day.
+# A margin for comparing local times with instants. A zone differs from UTC by at most a day, and a clock change adds at
+# most another.
 _MARGIN_S = 2 * DAY_S
 
 # The instant, the local time at that instant, and the local time that the expression matched, all in seconds. The last
@@ -91,7 +92,8 @@ class TickSearch:
                 self.candidates_to_last_tick += SEARCH_MAX - self._budget
                 self._candidates += SEARCH_MAX - self._budget
                 self._year, self._budget = year_of(tick_s), SEARCH_MAX
-                # A moved tick may lie beyond the candidates that were examined.
+                # A calendar may have moved this tick beyond the candidates examined so far. A resumed search must begin
+                # after it, or would yield it again.
                 self.searched_s = max(self.searched_s, tick_s)
                 yield tick_s
         self.is_over = not self._is_paused
@@ -109,7 +111,8 @@ class TickSearch:
         from_s = self.look_back_s(after_s)
         for instant_s, wall_s, wanted_s in self._unexcluded(from_s if first_s is None else max(from_s, first_s)):
             if instant_s <= after_s:
-                # Candidates up to `after_s` do not count: every search scans them, however few ticks its caller wants.
+                # Candidates up to `after_s` are not counted in `candidates_to_last_tick`. The caller uses that count to
+                # decide when to stop, and stopping early would not save them: every search scans them.
                 self.candidates_to_last_tick = self._budget - SEARCH_MAX
             while moved and moved[0] <= instant_s:
                 yield heapq.heappop(moved)
@@ -117,8 +120,8 @@ class TickSearch:
                 yield instant_s
             elif (target_s := self.next_open(wall_s, wanted_s)) is not None:
                 heapq.heappush(moved, target_s)
-        # A paused search may have missed ticks after the first open day, so it must not yield moved ticks beyond that
-        # day.
+        # If the search has paused, it has not examined the candidates of later days. It therefore yields only the moved
+        # ticks within a day of the first one. A later tick could overtake one that the search has not found yet.
         until_s = moved[0] + DAY_S if moved and self._is_paused else math.inf
         self.is_scan_done = True
         while moved and moved[0] < until_s:
@@ -236,8 +239,8 @@ class TickSearch:
     def _fixed_time_ticks(self, cron: CronExpression, year: int, after_s: int) -> Iterator[_Tick]:
         fold = self._schedule.fold
         spans = self._spans(year)
-        # The local time up to which all times have been handled. At the start of a span, it is ahead of the local clock
-        # in a fold, and behind it after a gap.
+        # `reached_s` is the local time up to which all times have been handled. At the start of a span (a period of
+        # constant UTC offset), it is ahead of the local clock in a fold, and behind it after a gap.
         reached_s = spans[0].start_s + spans[0].offset_before_s
         for number, span in enumerate(spans):
             wall_start_s, wall_end_s = span.start_s + span.offset_s, span.end_s + span.offset_s

@@ -46,7 +46,8 @@ class Event(IntEnum):
     # A caller cancels the execution or its job. From LEASED, this happens only after the worker has dropped the
     # execution without starting it.
     CANCEL = auto()
-    # The lease is revoked permanently: the next occurrence replaces the execution, or it is cancelled by force.
+    # The lease is revoked permanently: the job's overlap policy replaces the execution with the next occurrence, or the
+    # execution is cancelled by force.
     REVOKE = auto()
 
 
