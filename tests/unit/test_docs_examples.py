@@ -93,10 +93,10 @@ def test_the_examples_are_found() -> None:
 
 
 @pytest.mark.parametrize(("command", "answer"), TRANSCRIPTS, ids=[command for command, _ in TRANSCRIPTS])
-def test_a_command_answers_as_its_transcript_says(command: str, answer: str) -> None:
+def test_a_command_prints_what_its_transcript_shows(command: str, output: str) -> None:
     result = CliRunner().invoke(main, shlex.split(command))
     assert result.exit_code == 0, result.output
-    assert [line.rstrip() for line in result.stdout.splitlines()] == answer.splitlines()
+    assert [line.rstrip() for line in result.stdout.splitlines()] == output.splitlines()
 
 
 def test_the_commands_and_options_of_shell_blocks_exist() -> None:

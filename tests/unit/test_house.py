@@ -212,7 +212,7 @@ def test_a_literal_offset_is_noticed(code: str) -> None:
     assert any(map(is_literal_offset, ast.walk(ast.parse(code))))
 
 
-def test_state_names_the_fields_of_rows_and_tells_keys_from_rows() -> None:
+def test_state_uses_named_row_fields_and_distinguishes_keys_from_rows() -> None:
     problems = []
     for path in own_python_files("src/raftsched/state"):
         for node in ast.walk(ast.parse(path.read_text())):
