@@ -92,7 +92,7 @@ def test_the_examples_are_found() -> None:
     assert len(COMMANDS) >= 50
 
 
-@pytest.mark.parametrize(("command", "answer"), TRANSCRIPTS, ids=[command for command, _ in TRANSCRIPTS])
+@pytest.mark.parametrize(("command", "output"), TRANSCRIPTS, ids=[command for command, _ in TRANSCRIPTS])
 def test_a_command_prints_what_its_transcript_shows(command: str, output: str) -> None:
     result = CliRunner().invoke(main, shlex.split(command))
     assert result.exit_code == 0, result.output

@@ -135,7 +135,7 @@ def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None
 def tls_paths(options: Mapping[str, Any]) -> tuple[Path, ...]:
     """Returns the arguments of TlsFiles from the main group's options, or () without TLS. Raises UsageError."""
     paths = tuple(path for part in ("authority", "certificate", "key") if (path := options.get(f"tls_{part}")))
-    if paths and (not options.get("tls_authority") or len(paths) == 2):  # released name
+    if paths and (not options.get("tls_authority") or len(paths) == 2):
         raise click.UsageError(
             "TLS needs all of --tls-certificate, --tls-key and --tls-authority, or --tls-authority alone"
         )

@@ -34,7 +34,7 @@ _PATH = HomePath(path_type=Path)
 )
 @click.option("--tls-key", type=_PATH, envvar="RAFTSCHED_TLS_KEY", help="PEM file with the certificate's private key.")
 @click.option(
-    "--tls-authority",  # released name
+    "--tls-authority",
     type=_PATH,
     envvar="RAFTSCHED_TLS_AUTHORITY",
     help="PEM file with the CA that signed the nodes' certificates.",

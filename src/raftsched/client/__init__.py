@@ -34,7 +34,7 @@ from raftsched.client.alerts import (
     new_webhook_secret,
 )
 from raftsched.client.async_client import Client
-from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof  # released name
+from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
 from raftsched.client.cluster_values import (
@@ -223,7 +223,7 @@ __all__ = [
     "CalendarRule",
     "CalendarUse",
     "Caller",
-    "CallerProof",  # released name
+    "CallerProof",
     "CannotCallHere",
     "CatchUpPolicy",
     "ChannelHealth",

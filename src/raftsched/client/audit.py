@@ -8,7 +8,7 @@ from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import audit_pb2
 
 
-class CallerProof(StrEnum):  # released name
+class CallerProof(StrEnum):
     """How a caller's name was authenticated."""
 
     UNSPECIFIED = "UNSPECIFIED"  # The caller is anonymous.
@@ -26,13 +26,13 @@ class Caller:
     """
 
     name: str
-    proof: CallerProof  # released name
+    proof: CallerProof
     stated_name: str
     address: str
 
     def __str__(self) -> str:
-        method = self.proof  # released name
-        if method is CallerProof.UNSPECIFIED:  # released name
+        method = self.proof
+        if method is CallerProof.UNSPECIFIED:
             return f"anonymous at {self.address}" if self.address else "anonymous"
         stated = f", states {self.stated_name}" if self.stated_name else ""
         return f"{self.name} ({method.lower()}{stated})"

@@ -53,8 +53,8 @@ def rough_span(span_ms: int) -> str:
 
 def caller_name(caller: audit_pb2.Caller) -> str:
     """Returns the caller's name, with "(stated)" if it is not authenticated; empty for an anonymous caller."""
-    if caller.proof == audit_pb2.CALLER_PROOF_STATED:  # released name
+    if caller.proof == audit_pb2.CALLER_PROOF_STATED:
         return f"{caller.name} (stated)"
-    is_token = caller.proof == audit_pb2.CALLER_PROOF_TOKEN  # released name
+    is_token = caller.proof == audit_pb2.CALLER_PROOF_TOKEN
     authenticated = f"token {caller.name}" if is_token else caller.name
     return f"{caller.stated_name} (stated, with {authenticated})" if caller.stated_name else authenticated

@@ -22,7 +22,7 @@ class TlsFiles:
 
     certificate: Path
     key: Path
-    authority: Path  # released name
+    authority: Path
     # If false, the client port asks for no certificate, and callers authenticate with tokens.
     require_client_certificate: bool = True
 

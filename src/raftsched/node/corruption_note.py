@@ -11,7 +11,7 @@ from pathlib import Path
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store.files.durable import sync_directory
 
-NAME = "damaged.txt"  # released name
+NAME = "damaged.txt"
 
 
 def write(data_dir: Path, problem: str) -> None:

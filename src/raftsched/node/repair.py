@@ -68,7 +68,7 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     if not present:
         corruption_note.remove(data_dir)
         return Repaired(None, (), 0, findings)
-    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())  # released name
+    prefix = time.strftime("damaged-%Y%m%dT%H%M%SZ-", time.gmtime())
     directory = data_dir / Path(tempfile.mkdtemp(prefix=prefix, dir=data_dir)).name
     for name in present:
         # A rename within one file system is atomic.

@@ -88,7 +88,7 @@ def test_the_documented_settings_are_read(tmp_path: Path) -> None:
     [
         'allow_webhooks = ["hooks"]',
         'allow_emails = ["@example.test"]',
-        'authority = "no.pem"',  # released name
+        'authority = "no.pem"',
         "smtp = {}",
         "x = 1",
     ],

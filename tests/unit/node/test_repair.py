@@ -81,7 +81,7 @@ def test_an_intact_log_is_moved_if_everything_is_requested(data_dir: Path) -> No
 def test_two_repairs_in_one_second_keep_both_directories(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("time.gmtime", lambda: (2030, 1, 1, 0, 0, 0, 1, 1, 0))
     directories = {set_aside(data_dir, everything=everything).directory for everything in (False, True)}
-    assert directories == set(data_dir.glob("damaged-20300101T000000Z*"))  # released name
+    assert directories == set(data_dir.glob("damaged-20300101T000000Z*"))
     assert len(directories) == 2
 
 

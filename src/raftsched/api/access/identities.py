@@ -25,8 +25,8 @@ NODE_TOKEN_ROLES = {
 }
 
 _GRANT_KIND_BY_AUTH_METHOD: dict[int, int] = {
-    audit_pb2.CALLER_PROOF_CERTIFICATE: access_pb2.GRANT_KIND_CERTIFICATE,  # released name
-    audit_pb2.CALLER_PROOF_PROXY: access_pb2.GRANT_KIND_PERSON,  # released name
+    audit_pb2.CALLER_PROOF_CERTIFICATE: access_pb2.GRANT_KIND_CERTIFICATE,
+    audit_pb2.CALLER_PROOF_PROXY: access_pb2.GRANT_KIND_PERSON,
 }
 
 
@@ -70,13 +70,13 @@ def identify(
     # Tokens are looked up by hash, so the lookup's timing reveals nothing about any token.
     hashed = grants.token_hash(token) if (token := bearer_token(header)) else b""
     if (grant := node_grants.get(hashed) or book.by_hash.get(hashed)) is not None:
-        if caller.proof == audit_pb2.CALLER_PROOF_STATED:  # released name
+        if caller.proof == audit_pb2.CALLER_PROOF_STATED:
             caller.stated_name = caller.name
-        caller.name, caller.proof = grant.name, audit_pb2.CALLER_PROOF_TOKEN  # released name
+        caller.name, caller.proof = grant.name, audit_pb2.CALLER_PROOF_TOKEN
     # An unknown token from a proxy is ignored: the proxy may be forwarding a token of its own single sign-on.
-    elif token and caller.proof != audit_pb2.CALLER_PROOF_PROXY:  # released name
+    elif token and caller.proof != audit_pb2.CALLER_PROOF_PROXY:
         return Identity(caller, None, Unauthenticated("The token is unknown, or has been revoked."), is_unknown=True)
-    elif (kind := _GRANT_KIND_BY_AUTH_METHOD.get(caller.proof)) is None:  # released name
+    elif (kind := _GRANT_KIND_BY_AUTH_METHOD.get(caller.proof)) is None:
         return Identity(caller, None, Unauthenticated("Send a token in the header Authorization: Bearer TOKEN."))
     elif (grant := _grant_of_name(context, book, kind, caller.name)) is None:
         is_person = kind == access_pb2.GRANT_KIND_PERSON

@@ -36,7 +36,7 @@ class Quotas:
             return
         if len(self._buckets) >= _MAX_BUCKETS:
             self._buckets = {other: bucket for other, bucket in self._buckets.items() if bucket[1] > now_s - 1}
-        key = caller.proof, caller.name  # released name
+        key = caller.proof, caller.name
         left, counted_s = self._buckets.get(key, (rate, now_s))
         left = min(rate, left + (now_s - counted_s) * rate)
         if left < 1:
@@ -46,7 +46,7 @@ class Quotas:
     @contextmanager
     def stream(self, caller: Caller, limit: int) -> Iterator[None]:
         """Counts a stream while it is open. Raises TooManyRequests if the caller has reached its limit."""
-        key = caller.proof, caller.name  # released name
+        key = caller.proof, caller.name
         if 0 < limit <= self._streams[key]:
             raise TooManyRequests(f"{caller.name} may have {limit:,} streams open at each node.", limit=str(limit))
         self._streams[key] += 1

@@ -18,9 +18,9 @@ NAME_MAX_BYTES = 256
 # The `auth_context()` properties that have an authenticated name, in order of preference. A certificate's subject may
 # be empty, so its alternative name is the fallback.
 _NAME_PROPERTIES = (
-    ("x509_subject", audit_pb2.CALLER_PROOF_CERTIFICATE),  # released name
-    ("x509_subject_alternative_name", audit_pb2.CALLER_PROOF_CERTIFICATE),  # released name
-    (PERSON_PROPERTY, audit_pb2.CALLER_PROOF_PROXY),  # released name
+    ("x509_subject", audit_pb2.CALLER_PROOF_CERTIFICATE),
+    ("x509_subject_alternative_name", audit_pb2.CALLER_PROOF_CERTIFICATE),
+    (PERSON_PROPERTY, audit_pb2.CALLER_PROOF_PROXY),
 )
 
 
@@ -41,9 +41,9 @@ def presented_caller(context: RpcContext) -> audit_pb2.Caller:
     for key, auth_method in _NAME_PROPERTIES:
         if name := next(iter(proven.get(key, ())), b""):
             text = _printable(name.decode(errors="replace"))
-            return audit_pb2.Caller(name=text, proof=auth_method, stated_name=stated, address=address)  # released name
-    unverified = audit_pb2.CALLER_PROOF_STATED if stated else None  # released name
-    return audit_pb2.Caller(name=stated, proof=unverified, address=address)  # released name
+            return audit_pb2.Caller(name=text, proof=auth_method, stated_name=stated, address=address)
+    unverified = audit_pb2.CALLER_PROOF_STATED if stated else None
+    return audit_pb2.Caller(name=stated, proof=unverified, address=address)
 
 
 def _printable(name: str) -> str:

@@ -38,7 +38,7 @@ STATUS_OF_REASON = {
     "PATH_NOT_FOUND": 404,
     "METHOD_NOT_ALLOWED": 405,
     "BODY_TOO_SLOW": 408,
-    "REQUEST_UNDER_WAY": 409,  # released name
+    "REQUEST_UNDER_WAY": 409,
     "FEED_POSITION_LOST": 410,
     errors.EtagMismatch.reason: 412,
     "BODY_TOO_LARGE": 413,

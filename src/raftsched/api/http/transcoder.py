@@ -105,7 +105,7 @@ class Transcoder:
         identity = (key.strip('"'), request.method, request.raw_path, body, caller_namespace) if key else object()
         if identity in self._in_flight:
             detail = "The first request with this Idempotency-Key is still in progress; repeat it in a moment."
-            raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})  # released name
+            raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})
         self._in_flight.add(identity)
         try:
             yield

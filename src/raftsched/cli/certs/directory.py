@@ -23,7 +23,7 @@ from raftsched.cli.certs import signing
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.store.files.durable import make_directory, sync_directory
 
-_CA_NAME = "authority"  # released name
+_CA_NAME = "authority"
 _NAME = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
 
 

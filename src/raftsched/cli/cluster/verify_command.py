@@ -29,7 +29,7 @@ _NODE_TIMEOUT_S = 3.0
 # learn each other's results.
 _SILENCE_S = 5.0
 _DIVERGED, _RESTARTED, _UNFINISHED = "DIVERGED", "RESTARTED", "UNFINISHED"
-_NO_RESPONSE = "NO_ANSWER"  # released name
+_NO_RESPONSE = "NO_ANSWER"
 _INTACT = "SAME"
 
 

@@ -144,7 +144,7 @@ def _command(connection: Connection, *words: str) -> str:
     options = []
     if typed in (context.get_parameter_source("nodes"), root.get_parameter_source("nodes")):
         options += [f"--node={node}" for node in connection.nodes]
-    for part in ("certificate", "key", "authority"):  # released name
+    for part in ("certificate", "key", "authority"):
         if root.get_parameter_source(f"tls_{part}") is typed:
             options.append(f"--tls-{part}={root.params[f'tls_{part}']}")
     return escape_controls(shlex.join(["raftsched", *options, *words]))

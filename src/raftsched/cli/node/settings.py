@@ -173,7 +173,7 @@ def _own_address(node_id: int, listen: str, peers: Mapping[int, str]) -> str:
 
 
 def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
-    names = ("tls_certificate", "tls_key", "tls_authority")  # released name
+    names = ("tls_certificate", "tls_key", "tls_authority")
     missing = [name for name in names if name not in settings]
     if len(missing) == len(names):
         return None
@@ -301,7 +301,7 @@ def _retention(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
     settings = _parts(key, value, directory)
-    if "authority" in settings and not settings["authority"].is_file():  # released name
+    if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")  # released name
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
     # These two keys move to the top level, under the names of the options that can override them.
@@ -390,7 +390,7 @@ _TABLES: dict[str, dict[str, _Reader]] = {
     "alerts": {
         "allow_webhooks": _texts,
         "allow_emails": _texts,
-        "authority": _path,  # released name
+        "authority": _path,
         "smtp": _smtp,
         "proxy": _text,
         "queue_stalled_after": _duration,

@@ -19,7 +19,7 @@ from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
 
-NO_RESPONSE_CLASS = "http.NoAnswer"  # released name
+NO_RESPONSE_CLASS = "http.NoAnswer"
 # The keep-alive timeout is below gunicorn's two seconds. A request on a connection that the server is just closing
 # would fail, and use up an attempt.
 _KEEP_IDLE_S = 1.0

@@ -16,7 +16,7 @@ logger = logging.getLogger("raftsched.client.tls")
 
 RELOAD_INTERVAL_S = 1.0
 # The three files, by their names as parameters of TlsFiles, as fields of errors and in RAFTSCHED_TLS_*.
-_CA = "authority"  # released name
+_CA = "authority"
 _PARTS = (_CA, "certificate", "key")
 
 
@@ -33,7 +33,7 @@ class TlsFiles(grpc.ChannelCredentials):
 
     def __init__(
         self,
-        authority: str | os.PathLike[str],  # released name
+        authority: str | os.PathLike[str],
         certificate: str | os.PathLike[str] | None = None,
         key: str | os.PathLike[str] | None = None,
     ) -> None:

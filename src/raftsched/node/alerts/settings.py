@@ -27,7 +27,7 @@ def parse_url(text: str, field_name: str) -> URL:
         raise wrong
     try:
         url = URL(text)
-        has_user = "@" in url.raw_authority  # released name
+        has_user = "@" in url.raw_authority
         if url.scheme not in ("http", "https") or not url.host or not url.port or has_user:
             raise wrong
     except ValueError:
@@ -98,7 +98,7 @@ class AlertSettings:
     allow_emails: tuple[str, ...] = ()
     smtp: SmtpSettings | None = None
     # A PEM file of CA certificates to trust in addition to the system's.
-    authority: Path | None = None  # released name
+    authority: Path | None = None
     # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
     proxy: str = field(default="", repr=False, kw_only=True)
     # The only directory from which alert channels may read their secrets.

@@ -6,7 +6,7 @@ from pathlib import Path
 
 logger = logging.getLogger(__name__)
 
-CA_USE = "authority"  # released name
+CA_USE = "authority"
 
 
 @dataclass(frozen=True, slots=True)

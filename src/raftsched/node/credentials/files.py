@@ -85,8 +85,8 @@ class Credentials:
 
 def watch_tls(files: TlsFiles) -> Watched[NodeTls]:
     """Loads the `[tls]` files into a value that can be reloaded. Raises OSError."""
-    ca_path = files.authority  # released name
-    logger.info("using TLS", extra={"certificate": str(files.certificate), "authority": str(ca_path)})  # released name
+    ca_path = files.authority
+    logger.info("using TLS", extra={"certificate": str(files.certificate), "authority": str(ca_path)})
 
     def make(certificate: bytes, key: bytes, ca_bundle: bytes) -> NodeTls:
         _server_context(files.certificate, files.key, certificate, key)

@@ -14,7 +14,7 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from raftsched.client import (
     AccessMode,
-    CallerProof,  # released name
+    CallerProof,
     Client,
     GrantKind,
     InvalidField,
@@ -188,7 +188,7 @@ async def test_only_a_trusted_proxy_names_a_person(teams: Teams, proxy: str) -> 
             assert response.refusal == (401, "UNAUTHENTICATED")
             return
         caller = (await anext(teams.admin.audit(action="job.create"))).caller
-        assert (response.status, caller.name, caller.proof) == (201, "zoë@shop", CallerProof.PROXY)  # released name
+        assert (response.status, caller.name, caller.proof) == (201, "zoë@shop", CallerProof.PROXY)
         # A person cannot get a token's grant by having the token's name.
         assert (await http.send("GET /api/whoami", x_user="root")).refusal == (403, "PERMISSION_DENIED")
         async with http.session.get(

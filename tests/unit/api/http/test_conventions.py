@@ -157,7 +157,7 @@ async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypa
     first = asyncio.create_task(http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))
     await asyncio.wait_for(arrived.wait(), DEADLINE_S)
     duplicate = await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")
-    assert duplicate.refusal == (409, "REQUEST_UNDER_WAY")  # released name
+    assert duplicate.refusal == (409, "REQUEST_UNDER_WAY")
     may_continue.set()
     assert (await first)["job_id"] == (await http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))["job_id"]
 

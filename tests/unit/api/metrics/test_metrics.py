@@ -39,7 +39,7 @@ def text_of(
     node.machine.commit()
     view = ClusterView(1, 1, True, 1, 1, 1, 1, "", node.now_ms, (), health, "test", "0")
     trips = dict.fromkeys(range(2, 8), 0.1)
-    certificates = tuple(CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http"))  # released name
+    certificates = tuple(CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http"))
     vitals = Vitals(view, node.now_ms, 1, 0, Series(DISK_BOUNDS_S), trips, DiskReading(3, 2, 1), False, 0, certificates)
     return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), read)).decode()
 

@@ -21,7 +21,7 @@ def shake_hands(server: TlsFiles, client: TlsFiles, host: str = "127.0.0.1") -> 
     """Performs an in-memory TLS handshake with the checks that Python 3.13 enables by default. Raises SSLError."""
     there, back, ends = ssl.MemoryBIO(), ssl.MemoryBIO(), []
     for files, purpose in ((client, ssl.Purpose.SERVER_AUTH), (server, ssl.Purpose.CLIENT_AUTH)):
-        context = ssl.create_default_context(purpose, cafile=files.authority)  # released name
+        context = ssl.create_default_context(purpose, cafile=files.authority)
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags |= ssl.VERIFY_X509_STRICT
         context.load_cert_chain(files.certificate, files.key)
@@ -65,13 +65,13 @@ def test_a_renewal_changes_only_the_named_certificate_and_expires_with_the_ca(ce
     (response,) = json.loads(certs.do("renew", "node", "--days=9999", "--json"))["certificates"]
     assert (response["file"], response["subject"]) == (str(node.certificate), "CN=node")
     assert [file for file, content in before.items() if file.read_bytes() != content] == [node.certificate]
-    assert read(node.certificate).not_valid_after_utc == read(certs.authority).not_valid_after_utc  # released name
+    assert read(node.certificate).not_valid_after_utc == read(certs.authority).not_valid_after_utc
     shake_hands(node, client)
 
 
 def test_a_ca_rotation_finishes_only_when_the_new_ca_signed_all_certificates(certs: Certs, tmp_path: Path) -> None:
     node, client = certs.node(), certs.issue("client")
-    old = TlsFiles(tmp_path / "old.pem", client.key, certs.authority)  # released name
+    old = TlsFiles(tmp_path / "old.pem", client.key, certs.authority)
     old.certificate.write_bytes(client.certificate.read_bytes())
     certs.do("init", "--next")
     certs.do("renew", "node")
@@ -88,14 +88,14 @@ def test_a_ca_rotation_finishes_only_when_the_new_ca_signed_all_certificates(cer
 
 
 def test_openssl_certificates_are_renewed_and_move_to_a_strict_ca(certs: Certs, tmp_path: Path) -> None:
-    ca = make_certificate(tmp_path / "authority", "DNS:ca")  # released name
+    ca = make_certificate(tmp_path / "authority", "DNS:ca")
     for made in (ca, make_certificate(tmp_path / "node", "IP:127.0.0.1", ca)):
         (made / "certificate.pem").replace(certs.directory / f"{made.name}.pem")
         (made / "key.pem").replace(certs.directory / f"{made.name}.key")
     assert "node.pem" in certs.do("renew")
     for step in (("init", "--next"), ("renew",), ("retire",)):
         certs.do(*step)
-    node = TlsFiles(certs.directory / "node.pem", certs.directory / "node.key", certs.authority)  # released name
+    node = TlsFiles(certs.directory / "node.pem", certs.directory / "node.key", certs.authority)
     shake_hands(node, node)
 
 

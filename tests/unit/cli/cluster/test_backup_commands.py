@@ -67,7 +67,7 @@ def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: P
         assert not (data / RESTORING).exists()
 
 
-@pytest.mark.parametrize("left", ["log", "state", "damaged.txt", "node.json"])  # released name
+@pytest.mark.parametrize("left", ["log", "state", "damaged.txt", "node.json"])
 def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_path: Path) -> None:
     """A leftover corruption note would stop the new node, and advise the operator to discard the restored state."""
     (tmp_path / "copy").write_bytes(b"state")

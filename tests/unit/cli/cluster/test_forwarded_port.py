@@ -60,6 +60,6 @@ def test_the_reachable_node_reports_which_peers_are_connected(node: Forwarded) -
 def test_the_reachable_node_relays_its_peers_verification_results(node: Forwarded) -> None:
     assert reported(node, "verify", "verdict") == (0, ["SAME", "SAME", "SAME"])
     node.same = [1, 2]
-    assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "NO_ANSWER"])  # released name
+    assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "NO_ANSWER"])
     node.other = [3]
     assert reported(node, "verify", "verdict") == (1, ["SAME", "SAME", "DIFFERS"])

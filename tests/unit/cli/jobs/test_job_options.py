@@ -14,7 +14,7 @@ from raftsched.client import JobSpec, Retention, RetryPolicy
 from raftsched.client.transport import channels
 
 UPDATE_ONLY_OPTIONS = ("job_id", "etag", "unset")
-CONNECTION_OPTIONS = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_certificate", "tls_key")  # released name
+CONNECTION_OPTIONS = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_certificate", "tls_key")
 
 
 def refusal(*arguments: str) -> str:

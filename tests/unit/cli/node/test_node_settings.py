@@ -56,7 +56,7 @@ def test_a_file_holds_all_settings_and_its_paths_are_relative_to_it(tmp_path: Pa
     settings = read_settings_file(written(tmp_path, FILE))
     assert settings["data_dir"] == tmp_path / "data"
     assert settings["tls_certificate"] == tmp_path / "node.pem"
-    assert settings["tls_authority"] == Path("/etc/ssl/authority.pem")  # released name
+    assert settings["tls_authority"] == Path("/etc/ssl/authority.pem")
     assert settings["peers"] == {1: "10.0.0.1:7100", 2: "10.0.0.2:7100", 3: "10.0.0.3:7100"}
     assert (settings["session_ttl_ms"], settings["drain_grace_s"]) == (15_000, 30.0)
     assert settings["disk_reserve_bytes"] == 3 << 30
@@ -151,9 +151,9 @@ def test_a_missing_setting_is_named(missing: str) -> None:
 
 def test_tls_needs_all_its_files(tmp_path: Path) -> None:
     settings = {"node_id": 1, "data_dir": Path("d"), "listen": "10.0.0.1:1", "tls_certificate": tmp_path / "a"}
-    with pytest.raises(SettingsError, match="missing: tls_key, tls_authority"):  # released name
+    with pytest.raises(SettingsError, match="missing: tls_key, tls_authority"):
         node_config(settings)
-    both = settings | {"tls_key": tmp_path / "b", "tls_authority": tmp_path / "c"}  # released name
+    both = settings | {"tls_key": tmp_path / "b", "tls_authority": tmp_path / "c"}
     with pytest.raises(SettingsError, match="tls_certificate: there is no file"):
         node_config(both)
 

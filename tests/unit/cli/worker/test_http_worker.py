@@ -108,8 +108,8 @@ def test_a_response_may_have_long_and_many_headers(client: SyncClient, headers: 
         ({"status": 503}, "http.Status503"),
         ({"status": 429, "headers": {"Retry-After": "soon"}}, "http.Status429"),
         *(({"status": status}, f"http.Status{status}") for status in (408, 425, 429)),
-        ({"hang_up": True}, "http.NoAnswer"),  # released name
-        ({"body": "cut", "headers": {"Content-Length": "100"}}, "http.NoAnswer"),  # released name
+        ({"hang_up": True}, "http.NoAnswer"),
+        ({"body": "cut", "headers": {"Content-Length": "100"}}, "http.NoAnswer"),
     ],
 )
 def test_a_transient_failure_is_retried(client: SyncClient, order: dict[str, Any], error_class: str) -> None:

@@ -24,7 +24,7 @@ async def test_a_client_picks_up_rotated_files_named_in_the_variables(
     for name, value in variables_of(own).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", "~/certs/authority.pem")  # released name
+    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", "~/certs/authority.pem")
     credentials = Credentials(NodeConfig(1, tmp_path, "127.0.0.1:7100", {1: "127.0.0.1:7100"}, tls=certs.node()))
     core = LocalCore(tmp_path)
     server = ApiServer(core, listen="127.0.0.1:0", credentials=grpc_credentials(credentials))

@@ -32,7 +32,7 @@ def test_only_the_expiry_of_the_issuing_ca_is_reported(tmp_path: Path) -> None:
     bundle = tmp_path / "bundle.pem"
     bundle.write_bytes(b"".join((directory / "certificate.pem").read_bytes() for directory in ca_directories))
     tls = TlsFiles(node / "certificate.pem", node / "key.pem", bundle)
-    assert days_left(credentials_of(tls=tls)) == {"node": 5, "authority": 40}  # released name
+    assert days_left(credentials_of(tls=tls)) == {"node": 5, "authority": 40}
 
 
 def test_a_file_without_a_readable_certificate_is_named(caplog: pytest.LogCaptureFixture) -> None:
@@ -97,7 +97,7 @@ def test_the_settings_name_the_files(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text(
         'node_id = 1\ndata_dir = "d"\nlisten = "127.0.0.1:7100"\ncluster_secret_file = "secret"\n[tls]\n'
         'certificate = "node.pem"\nkey = "node.key"\nrequire_client_certificate = false\n'
-        'authority = "authority.pem"'  # released name
+        'authority = "authority.pem"'
     )
     settings = read_settings_file(tmp_path / "node.toml")
     config = node_config(settings)
