@@ -42,7 +42,8 @@ RETIRED = {
 # These keep their spelling. The patterns match the text as it is written.
 KEPT = (
     # Names in the released API and SDKs.
-    r"CancelAnswer|cancel_?[aA]nswer|DAMAGED|CallerProof( proof)?|CALLER_PROOF|\.proof\b|\bproof[=:]|NO_ANSWER|REQUEST_UNDER_WAY|http\.NoAnswer",
+    r"CancelAnswer|cancel_?[aA]nswer|NO_ANSWER|http\.NoAnswer|DAMAGED|REQUEST_UNDER_WAY",
+    r"CallerProof( proof)?|CALLER_PROOF|\.proof\b|\bproof[=:]",
     # Released options, settings, keys and file names.
     r"(?i:tls[-_]authority)|ALERTS_AUTHORITY|authority\.(pem|key)|[`\".]authority\b|\bauthority( =|=|: )",
     r'APPLICATION_FOLDER|"folder"|damaged(-|\.txt)',
