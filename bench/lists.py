@@ -123,6 +123,7 @@ async def measure_lists(directory: Path) -> None:
     async with another_node(core) as api:
         await api.channel.channel_ready()
         for method in list_methods():
+            # TODO: the store has no workflow and no alert channel, so their lists print an error instead of a time.
             plain = {"job_id": 1} if "job_id" in method.input_type.fields_by_name else {}
             for name, fields in {"plain": plain, **searches(core.now_ms).get(method.name, {})}.items():
                 print(json.dumps({"list": f"{method.name}, {name}", **await first_page(api, method, fields)}))
