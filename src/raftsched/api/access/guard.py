@@ -166,14 +166,18 @@ class Guard:
         if self._was_current and not self.knows_tokens and self.mode_for(context) == ACCESS_MODE_OPEN:
             return await behaviour(request, context)
         call = await self.admit(method, context, request)
-        book, grant = self._core.machine.access, call.binding
+        access_state, grant = self._core.machine.access, call.binding
         if grant is not None and grant.namespace:
             response = await response_filter.call_and_filter(
                 self._gate, grant, behaviour, request, cast("RpcContext", call)
             )
         else:
             response = await behaviour(request, cast("RpcContext", call))
-        if book is not self._core.machine.access and required_roles.rule_of(method).reads and self._has_changed(call):
+        if (
+            access_state is not self._core.machine.access
+            and required_roles.rule_of(method).reads
+            and self._has_changed(call)
+        ):
             # The caller's grant changed while the read waited for the node to catch up. The response is newer than the
             # authorization, so authorize and read again.
             return await self.unary(method, behaviour, request, context)

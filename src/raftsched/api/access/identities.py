@@ -59,17 +59,17 @@ def bearer_token(header: str) -> str:
 
 
 def identify(
-    context: RpcContext, book: AccessState, node_grants: Mapping[bytes, Grant], now_ms: Callable[[], int]
+    context: RpcContext, access_state: AccessState, node_grants: Mapping[bytes, Grant], now_ms: Callable[[], int]
 ) -> Identity:
     """Returns the caller's identity. A token takes precedence over a person, and a person over a certificate.
 
-    `book` has the replicated grants, and `node_grants` those from the node's files. Error messages never quote a token.
+    `access_state` has the replicated grants, and `node_grants` those from the node's files. Error messages never quote a token.
     """
     caller = presented_caller(context)
     header = next((str(value) for key, value in context.invocation_metadata() or () if key == AUTHORIZATION_KEY), "")
     # Tokens are looked up by hash, so the lookup's timing reveals nothing about any token.
     hashed = grants.token_hash(token) if (token := bearer_token(header)) else b""
-    if (grant := node_grants.get(hashed) or book.by_hash.get(hashed)) is not None:
+    if (grant := node_grants.get(hashed) or access_state.by_hash.get(hashed)) is not None:
         if caller.proof == audit_pb2.CALLER_PROOF_STATED:
             caller.stated_name = caller.name
         caller.name, caller.proof = grant.name, audit_pb2.CALLER_PROOF_TOKEN
@@ -78,7 +78,7 @@ def identify(
         return Identity(caller, None, Unauthenticated("The token is unknown, or has been revoked."), is_unknown=True)
     elif (kind := _GRANT_KIND_BY_AUTH_METHOD.get(caller.proof)) is None:
         return Identity(caller, None, Unauthenticated("Send a token in the header Authorization: Bearer TOKEN."))
-    elif (grant := _grant_of_name(context, book, kind, caller.name)) is None:
+    elif (grant := _grant_of_name(context, access_state, kind, caller.name)) is None:
         is_person = kind == access_pb2.GRANT_KIND_PERSON
         refusal = (
             PermissionDenied(f"{caller.name} has no role; ask an admin for one.")
@@ -91,7 +91,7 @@ def identify(
     return Identity(caller, grant)
 
 
-def _grant_of_name(context: RpcContext, book: AccessState, kind: int, shown_name: str) -> Grant | None:
+def _grant_of_name(context: RpcContext, access_state: AccessState, kind: int, shown_name: str) -> Grant | None:
     """Returns the grant of a person or certificate, or None. A person without a grant gets the wildcard grant, if any.
 
     `shown_name` may have been truncated or sanitized, so it selects a grant only if it equals the authenticated name
@@ -100,5 +100,5 @@ def _grant_of_name(context: RpcContext, book: AccessState, kind: int, shown_name
     proven = context.auth_context()
     keys = (PERSON_PROPERTY, "x509_subject", "x509_subject_alternative_name")
     is_exact = any(shown_name.encode() in proven.get(key, ()) for key in keys)
-    own = book.find(kind, shown_name) if is_exact else None
-    return own or (book.find(kind, grants.ANY) if kind == access_pb2.GRANT_KIND_PERSON else None)
+    own = access_state.find(kind, shown_name) if is_exact else None
+    return own or (access_state.find(kind, grants.ANY) if kind == access_pb2.GRANT_KIND_PERSON else None)

@@ -236,7 +236,7 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     if action.kind not in bulk_search.STATES:
         names = ", ".join(name.removeprefix("BULK_KIND_") for name in bulk_pb2.BulkKind.keys()[1:])
         raise InvalidField(f"must be one of {names}", field="action.kind")
-    side, other = _side(action), action.WhichOneof("filter")
+    side, other = _filter_field(action), action.WhichOneof("filter")
     if other not in (None, side):
         raise InvalidField(f"does not go with this kind, which filters `{side}`", field=f"action.{other}")
     with _naming_fields_of(action):
@@ -267,9 +267,9 @@ def _check_states(action: bulk_pb2.BulkAction) -> None:
 
 def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
     """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
-    for field, _ in getattr(action, _side(action)).ListFields():
+    for field, _ in getattr(action, _filter_field(action)).ListFields():
         if field.name in _FILTERS_OF_LEVEL_3:
-            levels.require(levels.LEVEL_3, level_of(view), field=f"action.{_side(action)}.{field.name}")
+            levels.require(levels.LEVEL_3, level_of(view), field=f"action.{_filter_field(action)}.{field.name}")
     with _naming_fields_of(action):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))
@@ -295,7 +295,7 @@ def _without(given: bulk_pb2.BulkAction, *fields: str) -> bulk_pb2.BulkAction:
     return action
 
 
-def _side(action: bulk_pb2.BulkAction) -> str:
+def _filter_field(action: bulk_pb2.BulkAction) -> str:
     """Returns the name of the filter field that this kind of action uses: "executions" or "jobs"."""
     return "executions" if action.kind in ON_EXECUTIONS else "jobs"
 
@@ -306,5 +306,5 @@ def _naming_fields_of(action: bulk_pb2.BulkAction) -> Iterator[None]:
     try:
         yield
     except RaftschedError as error:
-        error.field = error.field.replace("filter", f"action.{_side(action)}", 1)
+        error.field = error.field.replace("filter", f"action.{_filter_field(action)}", 1)
         raise

@@ -26,7 +26,7 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
         return f"it was replayed as execution {row.replayed_as}", ctx.details_command(row.job, row.replayed_as)
     if ctx.job_state(row.job) is None:
         return "its job was deleted, so it cannot be replayed", ctx.details_command(row.job)
-    if _is_over(ctx, row.job):
+    if _is_cancelled_or_gone(ctx, row.job):
         remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
     if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
@@ -44,10 +44,10 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
         record = get_execution(ctx.view, record.row.replayed_as)
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
-    return not _is_over(ctx, record.row.job)
+    return not _is_cancelled_or_gone(ctx, record.row.job)
 
 
-def _is_over(ctx: ExplainContext, job: int) -> bool:
+def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:
     return ctx.job_state(job) in (None, rows.JOB_CANCELLED)
 
 
@@ -59,4 +59,4 @@ def _has_unreplayable_members(ctx: ExplainContext, namespace: str, group: str) -
         return False
     similar = dead_letters(ctx.view, ExecutionFilter(namespace=namespace, failure_group=group), (0, 0))
     found = take(similar, limit=_MAX_COST, max_cost=_MAX_COST).items
-    return any(_is_over(ctx, job) for job in {rows.number_at(row, rows.EXECUTION_JOB) for _, row in found})
+    return any(_is_cancelled_or_gone(ctx, job) for job in {rows.number_at(row, rows.EXECUTION_JOB) for _, row in found})

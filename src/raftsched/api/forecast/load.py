@@ -129,7 +129,7 @@ class _Count:
             series = self._series((part * total + mix64(part) % total) // size)
             jobs[series] += 1
             if series not in spreads:
-                spreads[series] = self._spread(series)
+                spreads[series] = self._ticks_by_minute(series)
         sampled = jobs.total()
         for series, spread in spreads.items():
             weight = jobs[series] * total / sampled
@@ -152,7 +152,7 @@ class _Count:
             runs_left(view, job, profile.max_runs),
         )
 
-    def _spread(self, series: _Series) -> dict[int, int]:
+    def _ticks_by_minute(self, series: _Series) -> dict[int, int]:
         """Returns the number of the series' later ticks in each minute, omitting minutes without any."""
         ticks_ms, start_ms = self._ticks(series), self._start_ms - series.jitter_ms
         at = bisect_right(ticks_ms, max(series.next_ms, self._now_ms - series.jitter_ms))

@@ -26,7 +26,7 @@ from raftsched.api.jobs.settings import (
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import (
     CronKey,
-    check_pace,
+    check_catch_up_interval,
     cron_difference,
     cron_key,
     interval_end_ms,
@@ -221,7 +221,7 @@ class CommandBuilder:
         template = profile_template(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
         if is_tied and schedule:
             if job.HasField("catch_up_interval"):
-                check_pace(job)
+                check_catch_up_interval(job)
             if job.jitter_mode == AROUND:
                 check_window(job, self._create.schedules[schedule - 1], self._now_ms)
         return template, times

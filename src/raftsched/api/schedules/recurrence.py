@@ -132,7 +132,7 @@ def cron_difference(stored: job_pb2.Job, requested: job_pb2.Job, namespace: str)
     return [name for field, name in _CRON_FIELDS.items() if getattr(before, field) != getattr(after, field)]
 
 
-def check_pace(job: job_pb2.Job) -> None:
+def check_catch_up_interval(job: job_pb2.Job) -> None:
     """Raises InvalidField unless `catch_up_interval` is shorter than the job's interval, so that the job can catch up.
 
     Both values must already be valid on their own. Cron schedules other than `@every` are not checked.
