@@ -40,7 +40,8 @@ def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[b
                 gathered = 0
                 rest()
         digest.update(b"".join(parts))
-        # An empty table of a later level is skipped, because older releases lack it and must compute the same hash.
+        # A table that was added after level 1 is left out of the hash while it is empty. An older release in the same
+        # cluster lacks that table, and must compute the same hash.
         if found or number < _TABLES_OF_LEVEL_1:
             digest.update(_TABLE.pack(number, found))
         rows += found

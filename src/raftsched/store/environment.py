@@ -60,8 +60,9 @@ Table = lmdb._Database
 class Tables:
     """The handles of the named LMDB databases. keys.py, rows.py and the `*_rows.py` modules have their layouts.
 
-    The fields' names are the stored table names, and their positions are part of the digest, so neither may change. The
-    properties give three tables the names that the code uses.
+    Each field's name is the table's name on disk, and its position identifies the table in the digest (the running hash
+    of all writes), so neither may change. Three tables have outdated names on disk, and the code reaches them through
+    the properties below.
     """
 
     jobs: lmdb._Database
@@ -126,7 +127,7 @@ class Tables:
 
     @property
     def worker_group_cursors(self) -> lmdb._Database:
-        """The round-robin cursors of worker groups that can run only a part of their queue."""
+        """The round-robin cursors of the worker groups that lack a handler for some of their queue's executions."""
         return self.crew_turns  # released name
 
     @property
@@ -162,8 +163,8 @@ class View:
     ) -> None:
         self.txn = txn
         self.tables = tables
-        # In a view of the write transaction, this flushes the deferred writes. Readers of the execution index call it
-        # first.
+        # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
+        # The execution index is written by such a callback, so its readers call this first.
         self.catch_up = catch_up
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
@@ -199,6 +200,7 @@ class DetachedView:
     """
 
     def __init__(self, view: View, close: Callable[[], None], is_wanted: Callable[[], bool]) -> None:
+        """`close` ends the read transaction, and `is_wanted` provides the value of `is_blocking_store`."""
         self.view = view
         self.close = close
         self._is_wanted = is_wanted
@@ -249,10 +251,12 @@ class Store:
         # True while `install` swaps the files. New readers wait for it.
         self._replacing = False
         self._closed = False
-        # Whether the file is known to have a leaked page. LMDB refuses a compacting copy of such a file, but only after
-        # reading all of it, so the attempt is not repeated.
+        # Whether the file is known to have a leaked page: a page that is neither in use nor listed as free. LMDB
+        # refuses a compacting copy of such a file, but only after reading all of it, so later copies go row by row at
+        # once.
         self._has_leak = False
-        # Describes corruption that a reader has found, on any thread. The store's owner polls it, and must then stop.
+        # Describes corruption that a reader has found, on any thread; "" if there is none. The node polls it, and must
+        # then stop.
         self.corruption = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
@@ -329,8 +333,9 @@ class Store:
         """
         if self._write is not None:
             raise ImpossibleState("an open write transaction may be using pages that are listed as free")
-        # This follows LMDB's own rule (mdb_find_oldest), which spares the pages of every reader and of the commit
-        # before the last. The columns of LMDB's reader table are process, thread and transaction id.
+        # A freed page may still be needed by an open reader, or by the commit before the last, to which a power loss
+        # may return the store. LMDB spares the same pages (mdb_find_oldest). The columns of its reader table are
+        # process, thread and transaction id.
         columns = (line.split()[-1] for line in self._env.readers().splitlines())
         oldest = min([self._env.info()["last_txnid"], *(int(commit) for commit in columns if commit.isdigit())])
         return disk_space.release_free_pages(
@@ -344,10 +349,10 @@ class Store:
         return DetachedView(view, stack.close, lambda: self._replacing or self._closed)
 
     def copy_to(self, path: Path) -> meta_rows.StateRow:
-        """Writes a compacted, synced copy of the latest commit to a new file, and returns its state row.
+        """Writes a compacted, synced copy of the latest commit to a new file, and returns the copy's `View.state`.
 
-        Any thread may call it. Raises OSError, also in advance if the disk lacks space for the copy. The store cannot
-        reuse pages during a copy, so it would soon run out of space too.
+        Any thread may call it. Raises OSError. If the disk lacks space for the copy, it does so before it starts: the
+        store cannot reuse pages during a copy, so a copy that fills the disk would make the store's own writes fail.
         """
         with self.read() as view:
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free
@@ -370,8 +375,8 @@ class Store:
                     return
         with lmdb.Environment(
             str(path),
-            # The copy's pages are at least as full as the original's. The extra space is for pages that its commits
-            # free.
+            # The copied rows need no more space than `used_bytes`. The copy is written in many commits, and the rest of
+            # the map is for the pages that these commits free.
             map_size=2 * view.used_bytes + (1 << 30),
             subdir=False,
             lock=False,
@@ -439,9 +444,10 @@ class Store:
 
 
 def _map_bytes(directory: Path) -> int:
-    """Returns a map size well above the disk's size, even if the disk is enlarged.
+    """Returns the size of LMDB's memory map, which bounds the store: well above the disk's size, even if that grows.
 
-    A smaller map would fill up without warning, and on all nodes at the same log entry.
+    A map that is smaller than the disk would fill up before any warning about disk space. Because all nodes store the
+    same data, it would stop them all at the same log entry.
     """
     disks = -(-2 * shutil.disk_usage(directory).total // LEAST_MAP_BYTES)
     return min(max(disks, 1) * LEAST_MAP_BYTES, MOST_MAP_BYTES)
@@ -494,7 +500,10 @@ def level_of_copy(path: Path) -> int:
 
 
 def _check_copy(path: Path, map_size: int) -> None:
-    """Raises StoreCorrupt unless the file is a store with a state row. May also raise OtherFormat and OSError."""
+    """Raises StoreCorrupt unless the file is a store that has its `meta_rows.StateRow`.
+
+    May also raise OtherFormat and OSError.
+    """
     if path.stat().st_size == 0:
         raise StoreCorrupt(f"{path} is empty")
     environment = _open_environment(path, map_size, is_file=True)

@@ -10,7 +10,8 @@ from functools import lru_cache
 
 from raftsched.store.keys import ID_BYTES
 
-# Columns are split in batches of this size, since compiling a format for a whole column takes as long as using it.
+# Columns are split in batches of this many pieces, with a cached `struct` format. A format for the whole column would
+# differ for each length, and compiling it takes as long as the split itself.
 _SPLIT_AT_ONCE = 64
 
 

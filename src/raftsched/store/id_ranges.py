@@ -50,7 +50,7 @@ def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 def stretches(ids: Sequence[int], fewest: int) -> list[tuple[int, int]]:
     """Returns (start, stop) for each slice of `ids` that is a run of at least `fewest` consecutive ids.
 
-    All are distinct.
+    No id may occur twice in `ids`.
     """
     if len(ids) < fewest:
         return []

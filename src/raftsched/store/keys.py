@@ -1,8 +1,9 @@
 """Builds and parses the keys of the store's tables.
 
 All numbers are big-endian, so byte order equals numeric order. The key of a job, an execution or a session is its
-8-byte id. A comment of the form `table: (key) -> value` gives a layout, and rows.py has most of the values. The keys of
-the ready queue are in queues/lane_keys.py, and those of the table `meta` in meta/meta_keys.py.
+8-byte id, and a `token` is a lease's fencing token. A comment of the form `table: (key) -> value` gives a layout, and
+rows.py has most of the values. The keys of the ready queue are in queues/lane_keys.py, and those of the table `meta` in
+meta/meta_keys.py.
 """
 
 import hashlib
@@ -49,8 +50,8 @@ def unpack_small_id(key: bytes) -> int:
 
 # due: (shard u16, due_ms u64, execution u64, job u64) -> the row's kind, see rows.py
 # This is the due index. `execution` is 0 unless the row is a retry. The shard comes first, so a shard's earliest row
-# takes one seek, and its due rows form one range. Jobs that are due at the same time are contiguous, with no retry
-# between them.
+# takes one seek, and its due rows form one range. `execution` comes before `job`, so jobs that are due at the same time
+# are contiguous, with no retry between them.
 DUE_SHARD = slice(0, 2)
 # The shard and the due time together.
 DUE_PLACE = slice(0, 10)
@@ -110,8 +111,8 @@ def attempt(execution_key: bytes, token: int) -> bytes:
     return execution_key + _ID.pack(token)
 
 
-# The length of a time followed by a 32-byte key. `dedup` and `idempotency` expire rows by such keys; see
-# state/rules/timed_keys.py.
+# The length of a time followed by a 32-byte key. The tables `dedup` and `idempotency` list their rows under such keys,
+# in order to find the expired ones; see state/rules/timed_keys.py.
 TIMED_KEY_BYTES = 40
 
 
@@ -129,7 +130,7 @@ def skipped(job: int, scheduled_for_ms: int) -> bytes:
 SESSION_EXPIRY = 1
 RUN_TIMEOUT = 2
 # BACKFILL: (when its next step is due, backfill, 0) -> empty
-# DELETION: (when the job was deleted, job, 0) -> the newest execution that is left to remove u64
+# DELETION: (when the job was deleted, job, 0) -> the newest of the job's executions that is left to remove u64
 # CANCELLED: (when the job was cancelled, job, 0) -> empty. Retention usually removes a job with its last execution;
 # this row lets it find a job that has none.
 START_DEADLINE = 3
@@ -149,7 +150,8 @@ def unpack_deadline(key: bytes) -> tuple[int, int, int, int]:
 
 
 # ticks: (schedule u32, tick_ms u64) -> number u64
-# The numbers ascend, so the difference of two counts the ticks between them, including ticks that are not stored.
+# A schedule's ticks are numbered in order, even those that are not stored, such as the ticks of a long outage. The
+# difference of two numbers therefore counts all ticks from one to the other.
 def tick(schedule: int, tick_ms: int) -> bytes:
     return _TICK.pack(schedule, tick_ms)
 
@@ -246,12 +248,20 @@ def extra_waiting(job_key: bytes, place: int) -> bytes:
 
 
 def extra_out_of_order(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
-    """Returns the key that lists an execution whose scheduled time is out of order in its job's history."""
+    """Returns the key that lists an execution under its scheduled time.
+
+    A job's executions are linked in the order in which they fired, which is normally that of their scheduled times.
+    These rows find the exceptions, such as a backfill's executions, or those that ran before a rewind of the clock.
+    """
     return extra(job_key, EXTRA_OUT_OF_ORDER) + pack_id(scheduled_for_ms) + execution_key
 
 
 def extra_gap(job_key: bytes, execution_key: bytes) -> bytes:
-    """Returns the key that bridges a gap in a job's history, where an execution was removed but older ones remain."""
+    """Returns the key that bridges a gap in the linked list of a job's executions.
+
+    `execution_key` is an execution that retention has removed, and the value is an older one at which the list
+    continues.
+    """
     return extra(job_key, EXTRA_GAP) + execution_key
 
 
@@ -293,7 +303,8 @@ def idempotency(namespace: str, key: str) -> bytes:
 def trigger(job_key: bytes, key: str) -> bytes:
     """Returns the key of a trigger's idempotency key in the table `idempotency`. Its value is rows.TRIGGERED.
 
-    It hashes three parts, so it cannot collide with a key from `idempotency`, which hashes two.
+    It is a hash of three parts, so it cannot collide with a create's key from the function `idempotency`, which has
+    two.
     """
     return digest_key((b"trigger", job_key, key.encode()))
 
@@ -324,9 +335,10 @@ def edges_of(upstream: bytes) -> bytes:
 #   (downstream job u64, instance u64) -> Instance
 #   (downstream job u64, instance u64, upstream job u64) -> Outcome
 #   (downstream job u64, LAST_ID) -> Kept
-#   (downstream job u64, LAST_ID, place u8, instance u64) -> empty: lists the instance under that Place
-#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> empty: an EXCLUDED item for these ticks is queued
-#   (0 u64, number u64) -> Work: the dependency work queue, in order
+#   (downstream job u64, LAST_ID, place u8, instance u64) -> empty: lists an old instance; see dependency_rows.Place
+#   (upstream job u64, LAST_ID, first_ms u64, last_ms u64) -> empty: the notification that the job may have skipped
+#     these ticks is in the work queue
+#   (0 u64, number u64) -> Work: the work queue, a FIFO of items such as notifying a job's downstreams
 # An instance is identified by the scheduled_for_ms of the upstream's tick, or by 0 if no upstream recurs.
 NO_JOB = bytes(ID_BYTES)
 LAST_ID = _ID.pack(MAX_ID)

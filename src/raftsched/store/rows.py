@@ -25,8 +25,8 @@ JOB_SCHEDULE = slice(25, 29)
 JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
-# Slices over several fields, for batches and the etag. A new execution's row copies JOB_EXECUTION_HEAD after the job's
-# key.
+# Slices over several fields, for code that copies or compares them in one step. A new execution's row begins with the
+# job's key, followed by the job's JOB_EXECUTION_HEAD.
 JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
 JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
@@ -45,8 +45,8 @@ JOB_AWAITING_TICKS = 3
 JOB_CANCELLED = 4
 # A job that waits for its upstreams. If an upstream recurs, the job keeps this state while it runs.
 JOB_BLOCKED = 7
-# A one-off whose dependency rule cannot be met unless an upstream's dead letter is replayed; or a job that ran for its
-# upstreams' ticks, once none of them will tick again.
+# A dependent job that cannot run. Either its upstreams are one-offs, and its dependency rule cannot be met unless a
+# dead letter is replayed; or it has recurring upstreams, and none of them will tick again.
 JOB_UPSTREAM_FAILED = 8
 # A paused job has no row in the due index, and EXTRA_PAUSE records the pause. scheduled_for_ms is the time of its next
 # occurrence; if the job is also listed in `awaiting_ticks`, it is the last tick that was fired or skipped.
@@ -141,25 +141,29 @@ RETENTION = struct.Struct(">QB")
 # * EXTRA_WAITING: an occurrence in the overlap queue: scheduled_for_ms u64, cause u8, profile u32 (0: the job's), and
 #   with OWN_PAYLOAD its payload.
 # * EXTRA_PAUSE: paused_ms u64, resumed_ms u64 (0 while paused), note utf-8.
-# * EXTRA_RETENTION: the state of the count for max_executions (state/rules/retention/max_executions.py): the oldest
-#   execution to keep u64 (0: all), the job's newest execution at that count u64, the execution at which an unfinished
-#   count resumes u64 (0: none), the executions counted so far or added since u32, the value of max_executions u32.
+# * EXTRA_RETENTION: for a job that keeps only max_executions executions, retention counts back from the newest
+#   (state/rules/retention/max_executions.py). The row has the oldest execution to keep u64 (0: all), the execution at
+#   which the count began u64, the execution at which an unfinished count resumes u64 (0: none), the executions counted
+#   so far, or added since a finished count, u32, and the value of max_executions u32.
 # * EXTRA_FAILURES_IN_A_ROW: the number of dead letters since the last success, u32.
 # * EXTRA_LAST_TRIGGER: the scheduled_for_ms of the newest triggered execution, u64.
-# * EXTRA_PACED: the due_ms of the job's row in the due index, u64, if the catch-up interval has postponed it.
+# * EXTRA_PACED: the due_ms of the job's row in the due index, u64, if the job is catching up on missed ticks,
+#   and its least interval between two such runs has postponed that row.
 # * EXTRA_COMPLETED_PAUSE: paused_ms u64 of a pause that stops the overlap queue and backfill of a COMPLETED job.
 # * EXTRA_WORKFLOW: the workflow of which the job is a step, u64.
 # * EXTRA_TICK_NUMBER: the number (see the table `ticks`) of a paused job's next tick, u64.
 # * EXTRA_OUT_OF_ORDER: empty; see keys.extra_out_of_order.
 # * EXTRA_GAP: the execution at which the history continues after a gap, u64; see state/rules/executions/gaps.py.
 # * EXTRA_SCHEDULED_SINCE: the time up to which the job followed an earlier schedule, u64. Absent if it had no other.
-# * EXTRA_UNSEARCHED: empty. Any number of executions may be unfinished from before a change of the overlap policy.
-# * EXTRA_READERS, then an execution: the downstream job u64 at which the scan for readers of its result resumes; see
-#   state/rules/dependencies/result_readers.py.
+# * EXTRA_UNSEARCHED: empty. The job's overlap policy was changed while it may have had very many unfinished executions.
+#   The table `unfinished` may lack some of them, so they must be searched for in the job's history.
+# * EXTRA_READERS, then an execution: retention keeps an execution while a downstream may still read its result. This is
+#   the downstream job u64 at which the scan for such readers resumes; see state/rules/dependencies/result_readers.py.
 # * EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/retirement_flags.py.
-# * EXTRA_DELAYED: the time u64 to which a one-off's delay was resolved. A rewind of the clock moves it.
-# * EXTRA_PASSED: an execution u64 that retention may remove if no older one is unfinished, and the execution u64 at
-#   which that check resumes.
+# * EXTRA_DELAYED: the scheduled time u64 of a one-off that was given a delay instead of a time. A rewind of the clock
+#   moves such a job back too.
+# * EXTRA_PASSED: before retention removes an execution, it checks that no older one of the job is unfinished. If that
+#   takes several passes, this has the execution to remove u64, and the older execution u64 at which the check resumes.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
@@ -174,6 +178,7 @@ SCHEDULE = struct.Struct(">Q")
 CALENDAR = struct.Struct(">Q")
 
 
+# A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different request.
 # idempotency, for a create: fingerprint 16 bytes, first job u64, number of jobs u32 (consecutive ids), created_ms u64
 # idempotency, for a trigger: fingerprint 16 bytes, execution u64 (0: none started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
@@ -367,8 +372,8 @@ def changed_execution(
 ) -> bytes:
     """Returns the execution's row with the given fields replaced.
 
-    The last four fields form the tail. Setting one of them adds the tail if the row lacks it, except `changed_ms=0`
-    alone.
+    The last four parameters belong to the row's optional tail. Passing one of them adds the tail if the row lacks it.
+    The exception is `changed_ms=0` without the other three, since a missing tail already reads as 0.
     """
     row = bytearray(execution_row)
     if changed_ms or (replayed_as, first_began_ms, error) != (None, None, None):

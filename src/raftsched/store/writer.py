@@ -17,7 +17,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
-# `get_consecutive` looks keys up one by one if the runs are shorter than this on average.
+# `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
 _FEWEST_STEPS = 4
 
 
@@ -35,8 +35,8 @@ class Writer:
         self._tags = {getattr(store.tables, name): bytes((number,)) for number, name in enumerate(TABLE_NAMES)}
         # The running hash of the writes since the last `take_digest`.
         self._hash = hashlib.sha256()
-        # The rows written or deleted since the machine last reset it, after an entry. Commands measure their work by
-        # it, and some add the cost of their reads.
+        # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
+        # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
 
     def take_digest(self, *salt: bytes) -> bytes:
@@ -101,9 +101,9 @@ class Writer:
         return View(self._store.write, self.tables, self._store.write_deferred)
 
     def defer(self, write: Callable[[], None]) -> None:
-        """Schedules `write` to run once, before the commit or at a view's `catch_up`.
+        """Schedules `write` to run once: before the next commit, or earlier if a reader calls `View.catch_up`.
 
-        Its writes must be `uncounted`.
+        Replicas commit after different log entries, so its writes must be `uncounted`, or their digests would differ.
         """
         self._store.deferred[write] = None
 
@@ -111,7 +111,8 @@ class Writer:
     def uncounted(self) -> Iterator[None]:
         """Excludes writes from the digest and from `written_rows`, for writes that replicas make at different entries.
 
-        The resulting rows must depend only on counted writes. A verification compares them like all other rows.
+        The resulting rows must follow from the counted writes alone, so that they end up equal on all replicas. A
+        verification (content.py) compares them like all other rows.
         """
         counted = self._hash.copy(), self.written_rows
         yield

@@ -11,7 +11,8 @@ from raftsched.store.rows import TEXT_LENGTH, pack_text
 ATTEMPT = struct.Struct(">HBQQQ")
 # Only this many of an execution's newest attempts are shown.
 MAX_ATTEMPTS = 10
-# An attempt's error is truncated to this size. The execution's own row keeps more of the newest error.
+# An attempt's error is truncated to this size. The newest attempt's error is also in the execution's row, where it may
+# be longer.
 ERROR_MAX_BYTES = 1_024
 
 

@@ -4,10 +4,15 @@ When very many jobs are due at once, thousands of executions are fired, leased a
 consecutive ids, and differ in little but their jobs. Stored as columns, most of which hold one value for all, they cost
 a few bytes each, and a state change is one assignment. An execution's row (rows.py) is split into these pieces:
 
-    job | previous execution | head: scheduled time to profile | state: fired time to status | times: started, ended
+* the job's id, and the id of the job's previous execution
+* the *head*, which has the scheduled time, the cause, the payload's size and the profile
+* the *state*, which has the time of firing, the counts of failures and lost leases, the suspicion, the attempt's
+  number, the lease, and the *status*: an execution state such as PENDING
+* the *times* at which the attempt started and ended
+* the *extra*, an optional tail with the error of a failed execution
 
 A *segment* is a run of consecutive executions with the same state piece. A *chunk* is an aligned range of 64 ids, whose
-segments are stored under one key. The *extra* is the optional tail of a row, which has its error.
+segments are stored under one key.
 """
 
 import struct
@@ -70,8 +75,8 @@ class Segment:
     Invariant: `jobs` has one value for each execution, and each of `previous`, `heads` and `times` has either one value
     for each or a single value for all.
 
-    `extra` is the rows' tail: numbers that all share, and then their errors (similar_texts.py). At level 1, only a
-    segment of one execution can have an extra.
+    `extra` begins with the three numbers of rows.EXECUTION_EXTRA, which apply to all executions. Their errors follow,
+    compressed by similar_texts.py. At level 1, only a segment of one execution can have an extra.
     """
 
     first: int
@@ -193,9 +198,9 @@ class Segment:
         return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
-        """Returns a lower and an upper bound on each execution's latest recorded time.
+        """Returns a lower and an upper bound on the time of each execution's latest firing, lease, start or end.
 
-        A known upper bound on their end times, `ended_by_ms`, saves unpacking those.
+        If the caller knows that no attempt ended after some time, passing it as `ended_by_ms` saves unpacking `times`.
         """
         earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
         return earliest_ms, max(earliest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
@@ -228,7 +233,7 @@ class Segment:
     def released(self, status: bytes) -> "Segment":
         """Like `with_status`, for executions that a worker released without starting.
 
-        A first attempt is not counted.
+        If they have never failed or lost a lease, their attempt number returns to 0, as if they had not been leased.
         """
         if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
             return self.with_status(status, self.times)

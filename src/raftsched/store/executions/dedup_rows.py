@@ -1,5 +1,8 @@
 """The table `dedup`: the owner and the result of each dedup key that a handler has claimed.
 
+A handler claims a *dedup key* before a side effect, and completes it afterwards, so that other attempts skip the
+effect.
+
     place -> DedupRow
     (expiry_ms u64, place) -> empty
 
@@ -34,7 +37,11 @@ class Named(Protocol):
 
 
 class DedupRow(NamedTuple):
-    """The claim of a dedup key, decoded. `result` is set once the key is completed."""
+    """The claim of a dedup key, decoded. `result` is set once the key is completed.
+
+    `execution` and its lease's `token` identify the attempt that claimed the key. `keep_ms` is how long the handler
+    asked for the key to be kept.
+    """
 
     expiry_ms: int
     keep_ms: int
@@ -92,7 +99,10 @@ def write(writer: Writer, place: bytes, before: DedupRow | None, claim: DedupRow
 
 
 def write_many(writer: Writer, before: Mapping[bytes, DedupRow], claims: Mapping[bytes, DedupRow]) -> None:
-    """Writes the same rows as calling `write` for each claim, but yields a different state digest."""
+    """Writes the same rows as `write` would for each claim.
+
+    The state's digest differs, so the two cannot be swapped.
+    """
     table = writer.tables.dedup
     writer.delete_many(table, [expiry_key(before[place].expiry_ms, place) for place in claims if place in before])
     writer.put_many(table, list(claims), [claim.pack() for claim in claims.values()])

@@ -58,7 +58,7 @@ class RowGroup:
     def __init__(
         self, ids: Sequence[int], execution_keys: Sequence[bytes], execution_rows: list[bytes], like: "RowGroup | None"
     ) -> None:
-        """`like` may have the same executions in an earlier state. Its `jobs` and `heads` are then reused."""
+        """`like` is None, or the same executions in an earlier state, whose `jobs` and `heads` are then reused."""
         self.ids, self.keys, self._rows, self.count = ids, execution_keys, execution_rows, len(ids)
         self.jobs: bytes = like.jobs if like else b"".join(map(_job, execution_rows))
         self.heads: bytes = like.heads if like else b"".join(map(_head, execution_rows))
@@ -86,12 +86,15 @@ class RowGroup:
 
     @property
     def state(self) -> bytes:
-        """The state of the first execution. In a group from `by_lease`, its lease and status apply to all."""
+        """The state piece of the first execution.
+
+        In a group from `by_lease`, all executions have this piece's lease and status.
+        """
         return self._rows[0][columns.STATE]
 
     @property
     def suspicion(self) -> int:
-        """The suspicion of the first execution."""
+        """The first execution's suspicion: the grade of its isolation after workers crashed (model/suspicion.py)."""
         return self._rows[0][rows.EXECUTION_SUSPICION]
 
     @property
@@ -169,7 +172,10 @@ def picked(values: Sequence[T], places: Sequence[int]) -> Sequence[T]:
 
 
 def places_by(labels: Sequence[T]) -> Mapping[T, Sequence[int]]:
-    """Returns the positions of each label, in order of first appearance. It is fastest when all labels are equal."""
+    """Returns, for each distinct value in `labels`, the positions at which it occurs.
+
+    It is fastest when all are equal.
+    """
     if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
         return {labels[0]: range(len(labels))}
     places: dict[T, list[int]] = {label: [] for label in dict.fromkeys(labels)}
@@ -210,7 +216,10 @@ def profile_ids(heads: bytes) -> Sequence[int]:
 
 
 def head_counts(groups: Iterable[Group]) -> list[int]:
-    """Returns, for each stored head of these groups, the number of executions that share it."""
+    """Returns the number of executions for each item of the groups' `heads`.
+
+    A segment with one head for all contributes its count, and any other group contributes a 1 for each execution.
+    """
     counts: list[int] = []
     for one in groups:
         counts += (one.count,) if len(one.heads) == HEAD_BYTES else (1,) * one.count

@@ -6,8 +6,9 @@ It exists from level 2 on. A *section* is an aligned range of 1,024 execution id
     (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
 
 A *kind* is an execution state, with two exceptions: dead letters that were replayed or discarded have the kind
-RESOLVED, and successes without an earlier failure are not listed. The bitmaps are exact. A *span* encloses the
-`change_ms` of all executions in its range of ids. It only widens, and is deleted with the last of them.
+RESOLVED, and successes without an earlier failure are in no bitmap. The bitmaps are exact. A *span* encloses the times
+of the latest events (`change_ms`) of all executions in its range of 2 ** `bits` ids. It only widens, and is deleted
+with the last of those executions.
 """
 
 from __future__ import annotations
@@ -101,21 +102,21 @@ class IndexBuffer:
 
     Without the buffer, a lease of scattered executions would rewrite a section for nearly every execution.
 
-    Invariant: the resulting rows do not depend on when the buffer is flushed, since replicas commit at different
-    entries.
+    Invariant: the resulting rows do not depend on when the buffer is flushed. Replicas commit, and so flush, after
+    different log entries, and must still end up with the same rows.
     """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        # By section: a byte for each execution, with its new kind (0: not listed) or _UNCHANGED; and below, the times
-        # that the section's spans must enclose.
+        # By section: a byte for each execution, with its new kind (0: in no bitmap) or _UNCHANGED.
         self._new_kinds: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
+        # By section: the times that its spans must enclose.
         self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
 
     def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
         """Records the current state of these executions. `ended_by_ms` is an optional upper bound on their end times.
 
-        Dead letters must be passed as segments.
+        Each dead letter must be passed as a `Segment` of its own, because its kind and its time are read from its row.
         """
         new_kinds, times_ms = self._new_kinds, self._times_ms
         for one in changed:

@@ -4,7 +4,8 @@
         fields, then the executions as they were after the attempt (columns.pack), all from one chunk
     meta: META_COUNT -> the number of attempts in all these rows u64
 
-A row keeps its key even after its first execution is removed.
+The *common fields* are the outcome, the worker and the error's class. A *chunk* is an aligned range of 64 execution
+ids. A row's key does not change when its first execution is removed.
 """
 
 from collections.abc import Iterator, Sequence

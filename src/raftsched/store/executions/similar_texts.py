@@ -16,7 +16,8 @@ def pack(texts: Sequence[str]) -> bytes:
     """Packs one or more texts into a column. Each line of the template gets at most one hole."""
     template: list[bytes] = []
     holes: list[list[bytes]] = []
-    # The errors of one outage often differ only in their first line. Their tracebacks then need not be split.
+    # The errors of one outage often differ only in their first line. All later lines are then compared as one piece,
+    # which is faster.
     _, line_break, rest = texts[0].partition("\n")
     has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
     breaks = 1 if has_one_rest else min([text.count("\n") for text in texts])

@@ -32,12 +32,12 @@ from raftsched.store.writer import Writer
 
 # A shorter run of consecutive executions in one state is stored as rows.
 FEWEST_IN_COLUMNS = 8
-# A segment whose errors take more bytes than this for each execution is stored as rows too, because a change to one
-# execution copies its whole chunk.
+# A segment whose errors average more bytes than this for each execution is stored as rows too. In columns, a change to
+# one execution would rewrite its whole chunk with all those errors.
 EXTRA_BYTES_EACH = 256
 # The most decoded chunks that the writing thread caches, about 40 MB. A cache that grows beyond this is cleared.
 CACHED_CHUNKS = 2_048
-# The most chunks whose segments one lease converts into rows, which takes about 10 ms.
+# The most chunks whose segments one lease converts into rows (see `Executions.gather`), which takes about 10 ms.
 MOST_CONVERTED_CHUNKS = 100
 
 # (first id, count)
@@ -193,7 +193,7 @@ class ExecutionReader:
 
 
 class Executions(ExecutionReader):
-    """Reads and writes executions in the write transaction, on the core thread, and keeps the execution index current.
+    """Reads and writes executions in the write transaction, on the core thread, and updates their index (index.py).
 
     The choice between rows and columns affects the state's digest, so every replica must make it identically.
 
@@ -208,7 +208,8 @@ class Executions(ExecutionReader):
         self._index_buffer = execution_index.IndexBuffer(writer)
         # How many more chunks the current lease may convert into rows. `begin_lease` resets it.
         self._chunks_to_convert = 0
-        # Called with the executions of each write, unless the caller passes `same_state`. It feeds the change feed.
+        # Called with the executions of each write, to record them in the log of events that clients can follow
+        # (state/memory/feed.py). A write with `same_state=True` changes no execution's status, and is not reported.
         self.on_transition: Callable[[Sequence[Group]], None] | None = None
 
     def begin_lease(self) -> None:
@@ -249,9 +250,9 @@ class Executions(ExecutionReader):
         return found
 
     def _convert_to_rows(self, ids: Sequence[int]) -> dict[bytes, bytes]:
-        """Converts the segments that contain these executions into rows, as far as the lease may.
+        """Converts the segments that contain these executions into rows, and returns the new rows by key.
 
-        Returns the new rows.
+        It stops once the current lease has converted MOST_CONVERTED_CHUNKS chunks.
         """
         wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_convert]
         self._chunks_to_convert -= len(numbers)
@@ -280,7 +281,8 @@ class Executions(ExecutionReader):
         by_id = dict(zip(id_columns.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
         self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
-        # Each execution is charged to the command's budget as one row, even if it ends up in columns.
+        # Commands limit their work by `Writer.written_rows`. Each execution counts as one row there, even if many share
+        # a stored chunk.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
     def put_groups(
@@ -410,8 +412,9 @@ def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list
 
 
 def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
-    """Returns the key at which a job's history continues, given the key of an execution that retention has removed.
+    """Returns the key of the next older execution of a job, given the key `gone` of one that retention has removed.
 
-    That execution may have been removed too. Returns NO_EXECUTION where the history ends.
+    A job's executions form a linked list from newest to oldest, and this follows the link across a removed part. The
+    returned execution may have been removed too. Returns NO_EXECUTION at the end of the list.
     """
     return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION

@@ -34,7 +34,8 @@ class BackupHeader:
     now_ms: int
     jobs: int
     executions: int
-    # The format number implies the level (formats.py). Add no field: release 0.1.0 rejects a header with unknown keys.
+    # The number of the store's format, which implies the level (formats.py). Add no field to this class: release 0.1.0
+    # rejects a header with unknown keys.
     state_format: int
     size: int
     version: str

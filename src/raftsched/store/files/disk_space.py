@@ -1,7 +1,8 @@
 """Reserves disk space for a file, and returns an LMDB file's free pages to the file system, both with fallocate(2).
 
-LMDB never shrinks its file, and a compacted copy needs space that a full disk lacks. Punching holes needs none. LMDB
-does not read a free page, so a hole is safe wherever LMDB itself may overwrite the page.
+LMDB never shrinks its file, and a compacted copy needs space that a full disk lacks. Punching holes into the file frees
+space without needing any. LMDB does not read a free page, so a hole is safe wherever LMDB itself may overwrite the
+page.
 """
 
 import ctypes
@@ -44,10 +45,10 @@ def allocate(path: Path, size: int) -> None:
 
 
 def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, within_s: float) -> int:
-    """Punches holes for pages that were freed before the commit `freed_before`, and returns the bytes gained.
+    """Punches holes for pages that were freed before the LMDB transaction `freed_before`, and returns the bytes gained.
 
-    It stops after `wanted_bytes` or `within_s`. The most recently freed pages go first, since LMDB reuses them last. No
-    write transaction may be open. Raises OSError and StoreCorrupt.
+    It stops after `wanted_bytes` or `within_s`. The most recently freed pages go first, since LMDB reuses them last, so
+    their holes last longest. No write transaction may be open. Raises OSError and StoreCorrupt.
     """
     before, gained, end_s = allocated_bytes(data), 0, None
     with data.open("r+b", buffering=0) as file:
@@ -55,8 +56,8 @@ def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, with
             for offset, size in _free_ranges(Pages(file.fileno()), freed_before):
                 if not _has_data(file.fileno(), offset, size):
                     continue
-                # The time limit starts at the first new hole, so that skipping old holes cannot use up every call's
-                # time.
+                # The time limit starts at the first new hole. Otherwise every call could spend all its time on skipping
+                # the holes of earlier calls.
                 end_s = end_s or time.monotonic() + within_s
                 _fallocate(file.fileno(), _PUNCH_HOLE | _KEEP_SIZE, offset, size)
                 gained = before - allocated_bytes(data)

@@ -1,6 +1,7 @@
 """Copies a store row by row, as a fallback for Store.copy_to.
 
-It is slower than LMDB's compacting copy, but also works for a file that has leaked pages.
+It is slower than LMDB's compacting copy, but also works for a file with leaked pages: pages that are neither in use nor
+listed as free.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -17,7 +17,8 @@ from raftsched.model.errors import StoreCorrupt
 
 # Files up to this size are checked at every start, at about 50 MiB a second.
 MAX_BYTES = 128 << 20
-# The verifier's marker for leaked pages, which waste space but are no reason to refuse to start.
+# The text with which the `lmdb` package's verifier reports pages that are neither in use nor free. They waste space,
+# but are no reason to refuse to start.
 _HARMLESS = "-- a leak"
 # A value that was replaced by a shorter one within its transaction keeps its overflow pages, and LMDB counts them as
 # used. The verifier then reports these two problems, which are harmless.

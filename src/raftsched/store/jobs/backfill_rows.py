@@ -37,16 +37,20 @@ def ticks_of(backfill: int) -> bytes:
 
 
 def ticks_key(backfill: int, first_ms: int) -> bytes:
-    """Returns the key of a row of ascending ticks that are left to fire.
+    """Returns the key of a row of up to CHUNK ascending ticks that the backfill has yet to fire.
 
-    `first_ms` is the row's original first tick.
+    `first_ms` is the first tick that the row had when it was written. The key stays the same as ticks leave the row.
     """
     return ticks_of(backfill) + keys.pack_id(first_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class BackfillRow:
-    """A backfill, decoded. `state` is a value of raftsched.v1.BackfillState."""
+    """A backfill, decoded. `state` is a value of raftsched.v1.BackfillState.
+
+    It covers the period from `start_ms` to `end_ms`. `interval_ms` is the pause between two of its steps, and
+    `priority` is that of its executions.
+    """
 
     job: int
     state: int
@@ -54,16 +58,19 @@ class BackfillRow:
     end_ms: int
     interval_ms: int
     priority: int
-    # The profile of the backfill's executions. From level 3 on, it applies only until the job is updated.
+    # The profile of the backfill's executions: the job's profile with the backfill's priority. From level 3 on, it
+    # applies only until the job is updated.
     profile: int
-    # The number of ticks in the period, and below, how many have fired and how many were excluded from the backfill.
+    # The number of ticks in the period. `fired` of them have fired, and `passed_over` were excluded, for example
+    # because they had run already.
     total: int
     fired: int
     passed_over: int
     created_ms: int
-    # While the backfill is RUNNING: when its next step is due, and the execution at which its scan of the job's history
-    # resumes (0: finished). That scan finds the ticks that have run already.
+    # While the backfill is RUNNING: when its next step is due.
     next_ms: int
+    # The backfill scans the job's executions, newest first, for ticks that have run already. This is the execution at
+    # which that scan resumes, or 0 once it has finished.
     search: int
     # The time at which the oldest execution scanned so far was fired.
     searched_ms: int

@@ -24,5 +24,8 @@ def id_of(key: bytes) -> int:
 
 
 def request(request_id: str) -> bytes:
-    """Returns a key of the table `idempotency`. Its value is the request's fingerprint, then the action's id (u64)."""
+    """Returns the key, in the table `idempotency`, of the request id with which a bulk action was started.
+
+    Its value is a hash of the request's content, then the action's id (u64).
+    """
     return keys.digest_key((b"bulk", b"", b"", request_id.encode()))

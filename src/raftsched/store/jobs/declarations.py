@@ -1,7 +1,7 @@
 """Reads declarations and workflows, for both commands and queries.
 
 A declaration is the record that `apply` and the `ensure_*` calls keep for a named job, workflow, calendar or limit. It
-has the owning application, the id of the current job or workflow, and times as the caller requested them.
+has the owning application, the id of the current job or workflow, and the schedule's times as the caller gave them.
 declared_keys.py has the keys.
 """
 
@@ -72,9 +72,10 @@ def limit_name(scope: int, name: str) -> str:
 
 
 def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
-    """Returns a digest of the state from which an Ensure command is planned, for optimistic concurrency control.
+    """Returns a hash of a declaration and its jobs, for optimistic concurrency control.
 
-    The digest does not change when a recurring job fires.
+    A node plans an Ensure command (the change to one declared resource) from these rows, and the command takes effect
+    only if their hash is still the same. The hash does not change when a recurring job fires.
     """
     tables = reader.tables
     parts = [reader.get(tables.declared, declared_keys.key_of(declared)) or b""]
@@ -89,18 +90,21 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
 
 
 def has_operation_in_progress(reader: View | Writer, workflow: int) -> bool:
-    """Whether a workflow operation other than a retirement, such as a pause, has yet to reach some steps."""
+    """Whether an action on all steps of the workflow, such as a pause, has yet to reach some steps.
+
+    A retirement does not count.
+    """
     return any(action != command_pb2.WORKFLOW_ACTION_RETIRE for action in operation_actions(reader, workflow))
 
 
 def operation_actions(reader: View | Writer, workflow: int) -> Iterator[int]:
-    """Yields the action of each unfinished operation on the workflow."""
+    """Yields each action, such as a pause or a retirement, that has yet to finish on the workflow's steps."""
     found = with_prefix(reader, reader.tables.declared, declared_keys.operations_of(workflow))
     return (command_pb2.WorkflowOperation.FromString(value).action for _, value in found)
 
 
 def queued_dependency_work(reader: View | Writer) -> Iterator[Work]:
-    """Yields the items of the dependency work queue, oldest first."""
+    """Yields the queued work that follows from dependencies, such as notifying a job's downstreams, oldest first."""
     return (work for _, row in with_prefix(reader, reader.tables.waits, keys.NO_JOB) for work in Work.unpack_all(row))
 
 

@@ -8,12 +8,14 @@ cancels it. The first byte of a key identifies the kind of row.
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys
 
-# (prefix, sequence number u64) -> the key of an unowned declaration whose one-off jobs have run and been deleted. The
-# oldest is evicted first.
+# (prefix, sequence number u64) -> the key of a declaration that no application owns, and whose one-off jobs have run
+# and been deleted. It is kept so that declaring the same jobs again does not rerun them. The number of such
+# declarations is bounded, and the oldest is evicted first.
 REMEMBERED = b"R"
 # (prefix, profile u32, job u64) -> the key of a retirement that waits for an execution of that job and profile.
 AWAITED_EXECUTIONS = b"P"
-# (prefix, declaration key, first job u64) -> empty. Exists while these jobs are retiring. From level 3 on.
+# (prefix, declaration key, id of the job or workflow u64) -> empty. Exists while that job or workflow, which had the
+# declared name, is retiring. From level 3 on.
 RETIRING = b"L"
 # The prefix of all workflow operations, including retirements.
 OPERATIONS = b"W"
@@ -29,7 +31,7 @@ def key_of(declared: command_pb2.Declaration) -> bytes:
 
 
 def owned_by(owner: str) -> bytes:
-    """Returns the prefix of an application's index.
+    """Returns the prefix of the rows that list the declarations which the application `owner` owns.
 
     Each row's key continues with a declaration key; its value is empty.
     """
@@ -45,20 +47,24 @@ def workflow_name(workflow: int) -> bytes:
 
 
 def adopted(workflow: int) -> bytes:
-    """Returns the key that records when an existing workflow was adopted under a name. From level 3 on.
+    """Returns the key that records when an existing workflow without a name was given one. From level 3 on.
 
-    The value is (id of the newest job at that time u64, the command's token u64).
+    The value is (the highest job id in the cluster at that moment u64, the command's token u64). Job ids ascend, so the
+    value shows which other workflows had the name earlier; see predecessors.py.
     """
     return b"G" + keys.pack_id(workflow)
 
 
 def operations_of(first: int) -> bytes:
-    """Returns the prefix of the operations on the workflow or job with the id `first`."""
+    """Returns the prefix of the operations on the job `first`, or on the workflow whose first job has that id."""
     return OPERATIONS + keys.pack_id(first)
 
 
 def operation(first: int, token: int) -> bytes:
-    """Returns the key of the operation that the command with this token started. The value is a WorkflowOperation."""
+    """Returns the key of the operation that a command started. The value is an internal.v1.WorkflowOperation.
+
+    `token` is the number that identifies the command by its position in the Raft log.
+    """
     return operations_of(first) + keys.pack_id(token)
 
 
@@ -68,17 +74,18 @@ def unpack_operation(key: bytes) -> tuple[int, int]:
 
 
 def awaited_job(job_key: bytes) -> bytes:
-    """Returns the key under which a retirement waits for this job's pause, overlap queue or backfill. From level 3 on.
+    """Returns the key under which a retirement waits for a job that may still start an execution. From level 3 on.
 
-    The value is the key of the retirement's operation.
+    Such a job is paused, or has an overlap queue or a backfill. The value is the key of the retirement's operation.
     """
     return b"A" + job_key
 
 
 def successors_of(job_key: bytes) -> bytes:
-    """Returns the prefix of the successors whose overlap policies count this job's executions. From level 3 on.
+    """Returns the prefix of the rows that list the job's successors. From level 3 on.
 
-    Each row's key continues with a successor's key; its value is empty.
+    These are the later jobs of the same name whose overlap policies count this job's executions as their own. Each
+    row's key continues with a successor's key; its value is empty.
     """
     return b"H" + job_key
 
@@ -86,8 +93,9 @@ def successors_of(job_key: bytes) -> bytes:
 def retired_steps(key: bytes) -> bytes:
     """Returns the prefix of the retired steps that had a job name. `key` is the declaration key for that name.
 
-    Each row's key continues with a step's job key, and its value is the RETIRING key of the step's workflow. The row
-    stays for as long as the step. From level 3 on.
+    A step may have a *job name*, unique in its namespace, besides its step name in the workflow. Each row's key
+    continues with a step's job key, and its value is the RETIRING key of the step's workflow. The row stays for as long
+    as the step. From level 3 on.
     """
     return b"S" + key
 

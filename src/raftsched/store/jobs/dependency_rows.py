@@ -3,6 +3,9 @@
 An *instance* collects the outcomes of a dependent job's upstreams for one run. If all upstreams are one-offs, the job
 has a single instance, NO_INSTANCE. If an upstream recurs, the job has an instance for each scheduled time for which an
 upstream has run. The outcomes of one-off upstreams are then stored under NO_INSTANCE, and count in every instance.
+
+The *dependency work queue* is the stored FIFO of `Work` items, such as notifying a job's downstreams. Each log entry
+carries out a bounded number of them. Only the state machine changes these rows, on the core thread.
 """
 
 import struct
@@ -36,14 +39,18 @@ _WORK_IN_PROGRESS = struct.Struct(_WORK.format + "Q")
 
 
 class Ended(IntEnum):
-    """How an upstream ended. NONE retracts an earlier notification that the upstream's own rule cannot be met."""
+    """How an upstream ended.
+
+    NONE retracts an earlier outcome: the upstream could not meet its own dependency rule, but now can again, as after
+    the replay of a dead letter.
+    """
 
     NONE = 0
     SUCCEEDED = 1
     FAILED = 2
     SKIPPED = 3
-    # The upstream skipped the tick without an execution or an instance, so a backfill may still run it. From level 3
-    # on.
+    # The upstream skipped the tick, and has neither an execution nor an instance for it, so a backfill may still run
+    # it. It counts like SKIPPED. From level 3 on.
     EXCLUDED = 4
 
 
@@ -59,17 +66,18 @@ class InstanceState(IntEnum):
 
 
 class Place(IntEnum):
-    """Whether an instance counts towards the job's bound on kept instances, beyond which the oldest are dropped.
+    """Whether an instance counts towards the limit on a job's stored instances, beyond which the oldest are dropped.
 
     Before level 3, every instance is RECENT.
     """
 
-    # It counts, and its scheduled time is after Kept.passed_ms.
+    # It counts, and the scan that drops old instances has not reached it: its scheduled time is after Kept.passed_ms.
     RECENT = 0
-    # It does not count, because it is in progress or a replay may need it. Until it starts, it is in
-    # `keys.instance_list`.
+    # It was set aside instead of dropped, because it is in progress or a replay may need it, and does not count. Until
+    # it starts, it is listed under `keys.instance_list`.
     ASIDE = 1
-    # It counts, although its scheduled time is not after Kept.passed_ms. It is in `keys.instance_list`.
+    # It counts, but the scan that drops old instances has already passed its scheduled time. It is listed under
+    # `keys.instance_list`, so that it can still be found and dropped.
     LATE = 2
 
 
@@ -80,7 +88,8 @@ class WorkKind(IntEnum):
     NOTIFY = 1
     # Check whether instances of `job` can start.
     EVALUATE = 2
-    # The execution of an instance of `job` needs no replay: delete the instance once all upstreams are counted.
+    # Delete the `instance` of `job` if it is no longer needed: no replay can run it again, and all upstreams have been
+    # counted.
     CLOSE = 3
     # `job` has been removed: delete its dependency rows.
     FORGET = 4
@@ -90,12 +99,14 @@ class WorkKind(IntEnum):
     GONE = 6
     # The occurrence of an instance of `job` has left the overlap queue: it became `execution`, or was skipped (0).
     LEFT_QUEUE = 7
-    # Continue the operation, such as a pause, on the workflow `job`. `execution` has its token. From level 2 on.
+    # Apply an action, such as a pause, to further steps of the workflow `job`. `execution` has the token that
+    # identifies the action (declared_keys.operation). From level 2 on.
     WORKFLOW_OPERATION = 8
-    # Notify the downstreams of `job` that it may be excluded from the ticks from `instance` to `opens_ms`. From level 3
-    # on.
+    # Notify the downstreams of `job` that it may have skipped the ticks from `instance` to `opens_ms`; see
+    # Ended.EXCLUDED. From level 3 on.
     EXCLUDED = 9
-    # Continue the scan for workflows that were paused before level 3, below the id `resume_after`.
+    # Continue the scan, after the upgrade to level 3, that finds the workflows which were paused at an earlier level
+    # and pauses them again by the rules of level 3. It resumes below the id `resume_after`.
     EARLIER_PAUSES = 10
     # Notify the downstreams of `job` that no replay can run its `instance` any more. From level 3 on.
     RELEASE = 11
@@ -148,8 +159,8 @@ class Instance:
     succeeded: int = 0
     failed: int = 0
     skipped: int = 0
-    # Whether the instance was UNMET before it started. Its execution then counts only in downstream instances that
-    # still exist.
+    # Whether the instance was UNMET, and could start after all, as after the replay of an upstream's dead letter. Its
+    # outcome then counts only in downstream instances that still exist; see Work.opens_ms.
     revived: bool = False
     execution: int = 0
     # The time at which the tick that began this instance fired, in a direct or indirect upstream.
@@ -207,16 +218,18 @@ class Outcome:
 
 @dataclass(slots=True)
 class Kept:
-    """The bookkeeping that bounds a recurring dependent job's instances.
+    """The counters with which a recurring dependent job's stored instances are limited; see `Place`.
 
-    `count` is the number of instances that count towards the bound. `dropped_until_ms` is the latest scheduled time of
-    a dropped instance, and `dropped_ms` is when that was dropped.
+    `count` is the number of instances that count towards the limit. `dropped_until_ms` is the latest scheduled time of
+    a dropped instance, and `dropped_ms` is the time of the last drop. Together they keep a late outcome from creating a
+    dropped instance again.
     """
 
     count: int = 0
     dropped_until_ms: int = 0
     dropped_ms: int = 0
-    # The scan for instances to drop has passed this scheduled time. The instances that remain up to it had to stay.
+    # The scan that drops the oldest instances has reached this scheduled time. Any instance that remains up to it is
+    # ASIDE or LATE.
     passed_ms: int = 0
 
     @classmethod
@@ -243,7 +256,8 @@ class Work:
     # The progress of an item that takes several entries. For NOTIFY it is the last downstream notified, and for
     # EVALUATE the last instance checked. It is 0 at the start.
     resume_after: int = 0
-    # If the item affects many instances of one downstream: the last instance handled in the job after `resume_after`.
+    # For an item that affects many instances of one downstream, and stopped among them: the last instance handled. That
+    # downstream is the next one after `resume_after`.
     seen_ms: int = 0
 
     @classmethod

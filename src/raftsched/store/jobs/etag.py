@@ -21,7 +21,10 @@ def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
 
 
 def _time(job_row: bytes, every_ms: int) -> bytes:
-    """Returns the part of the scheduled time that is a setting: a one-off's time, or an interval's phase."""
+    """Returns the part of the scheduled time that is a setting, and so stays the same when the job fires.
+
+    That is a one-off's time, an interval job's time modulo its interval, and nothing for a cron job.
+    """
     scheduled_for = job_row[rows.JOB_SCHEDULED_FOR]
     if every_ms:
         return keys.pack_id(keys.unpack_id(scheduled_for) % every_ms)

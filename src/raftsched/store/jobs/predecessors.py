@@ -1,9 +1,11 @@
 """Finds the predecessors of a job or workflow: the replaced or pruned ones that had the same name.
 
 A predecessor is *retiring* until it has finished its work and is cancelled. After that, only its history remains.
-Commands use this module to extend an action by name to retiring jobs, and queries use it to show a name's history.
+Commands use this module so that an action on a name, such as a pause, also reaches the retiring jobs. Queries use it to
+show a name's history.
 
-A step of a workflow has two kinds of names: its step name within the workflow, and optionally a job name.
+A step of a workflow has two kinds of names: its step name within the workflow, and optionally a job name, which is
+unique in its namespace like that of any other job.
 """
 
 from itertools import islice, takewhile
@@ -38,7 +40,10 @@ def of_name(reader: View | Writer, namespace: str, name: str) -> list[int]:
 
 
 def retired_steps(reader: View | Writer, namespace: str, name: str) -> dict[int, bytes]:
-    """Returns the retired steps that had this job name, as step id -> the RETIRING key of its workflow."""
+    """Returns the retired steps that had this job name, as step id -> a key in the table `declared`.
+
+    The row at that key exists while the step's workflow is still retiring.
+    """
     prefix = declared_keys.retired_steps(declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
     found = with_prefix(reader, reader.tables.declared, prefix)
     return {keys.unpack_id(key.removeprefix(prefix)): retiring_key for key, retiring_key in found}
@@ -79,7 +84,8 @@ def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
 def _naming_order(reader: View | Writer, workflow: int) -> bytes:
     """Returns a sort key that orders workflows by the time at which they got their name.
 
-    The id alone does not suffice, because an adopted workflow may be older than its predecessors.
+    The id alone does not suffice: an existing workflow can be given a name later, and may then have a lower id than the
+    workflows that had the name before it.
     """
     return reader.get(reader.tables.declared, declared_keys.adopted(workflow)) or keys.pack_id(workflow)
 

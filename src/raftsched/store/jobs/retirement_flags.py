@@ -1,14 +1,15 @@
-"""Defines and reads the retirement flag of a job that an apply replaces or prunes. From level 3 on.
+"""Defines and reads the retirement flag of a job that an `apply` replaces or prunes. From level 3 on.
 
-The flag is the job's EXTRA_RETIREMENT row in the `extras` table. Its value is one of the bytes below. After REPLACED or
-PRUNED follows the key of the job's successor, if it has one, and the successor's EXTRA_PREDECESSOR row points back.
-state/rules/replacement/ writes the flags, and has their state diagram.
+The flag is the job's EXTRA_RETIREMENT row in the `extras` table. Its value begins with one of the bytes below. After
+REPLACED or PRUNED follows the key of the job's *successor*, the job that replaced it, if there is one. The successor's
+EXTRA_PREDECESSOR row points back. state/rules/replacement/ writes the flags, and has their state diagram.
 """
 
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 
-# An apply is about to replace or prune the job. This byte is followed by the key of the newest job at that time.
+# An `apply` is about to replace or prune this downstream job. This byte is followed by the highest job key that existed
+# in the cluster when the flag was set; see `newest_job_at_suppression`.
 SUPPRESSED = b"h"
 REPLACED = b"r"
 PRUNED = b"p"
@@ -28,13 +29,21 @@ def is_retired(reader: Reader, job_key: bytes) -> bool:
 
 
 def successor_of(reader: Reader, job_key: bytes) -> bytes:
-    """Returns the key of the job's successor, or b"". A workflow's step has a successor only if its job has a name."""
+    """Returns the key of the job that replaced this job, or b"" if none is recorded.
+
+    The link serves to pass outcomes on to downstreams. Downstreams outside a workflow can refer to a step only by its
+    optional job name, so no successor is recorded for a step that has only a step name.
+    """
     row = _row(reader, job_key)
     return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]
 
 
 def newest_job_at_suppression(reader: Reader, job_key: bytes) -> bytes:
-    """Returns the key of the newest job at the time when this job was suppressed, or b"" if it is not suppressed."""
+    """Returns the highest job key that existed when this job was suppressed, or b"" if it is not suppressed.
+
+    Every job that the `apply` has created since has a higher key, which identifies the upstreams that it has already
+    replaced.
+    """
     row = _row(reader, job_key)
     return row[len(SUPPRESSED) :] if row.startswith(SUPPRESSED) else b""
 

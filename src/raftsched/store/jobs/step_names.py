@@ -38,9 +38,10 @@ def step_name(reader: Reader, job: int) -> StepName | None:
 
 
 def jobs_between_workflows(view: View, job: int) -> range:
-    """Returns a range of job ids that contains no workflow step.
+    """Returns a range of job ids that contains no workflow step, so that a scan can skip their lookup in `step_name`.
 
-    It reaches from the end of the last workflow that starts at or before `job` to the start of the next workflow.
+    A workflow's steps have consecutive ids. The range reaches from the end of the last workflow that starts at or
+    before `job` to the start of the next workflow.
     """
     cursor = view.cursor(view.tables.workflows)
     has_next = cursor.set_range(keys.pack_id(job + 1))

@@ -16,7 +16,8 @@ META_LEVEL_RELEASE = b"level_release"
 # The id (u64) of the last job created at level 1. It is written at the upgrade to level 2, if there is such a job.
 META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
 META_STATE = b"state"
-# The time (u64) of the last verification, or else of the upgrade to level 2.
+# The time (u64) at which the nodes last compared the hashes of all their data (a verification), or else that of the
+# upgrade to level 2.
 META_UNVERIFIED_SINCE = b"unverified_since"
 # The time (u64) at which the latest leader started. From level 2 on.
 META_LEADER_STARTED = b"leader_started"
@@ -25,41 +26,48 @@ META_SHARD_OWNERS = b"shard_owners"
 # unfinished executions are not leased.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
-# Prefix, then a job's id: its unfinished executions are listed in `unfinished`, although its profile does not need
-# that.
+# Prefix, then a job's id: its unfinished executions are listed in the table `unfinished`, although its overlap policy
+# does not normally need that list. A replay can cause this.
 META_TRACKED = b"tracked"
 # Prefix, then a job's id: the ids of its predecessors, the replaced jobs whose runs count for its overlap policy.
 META_SUCCESSOR = b"heir"  # released name
-# Prefix, then a schedule's id and a job's id: the job is paused or catching up, so old ticks must not be trimmed.
+# Prefix, then a schedule's id and a job's id: the job is paused or catching up. It still needs past ticks, so they must
+# not be deleted from the schedule's tick table.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
 # The position of retention's current pass; absent between passes.
 META_RECLAIM = b"reclaim"
-# The position of retention's secondary pass over the other tables, which runs while the main pass scans executions.
+# The position of retention's secondary pass. It cleans the tables other than that of executions, so that they need not
+# wait while the main pass scans executions.
 META_RECLAIM_ASIDE = b"reclaim_aside"
-# The execution (u64) at which retention resumes its scan of executions that have reached the default age.
+# The execution (u64) at which retention resumes its scan for executions that are older than the cluster's default
+# retention age.
 META_RECLAIMED_UNTIL = b"reclaimed_until"
 # rows.RETENTION: the shortest retention age of any profile, and whether any profile limits the number of executions.
 META_RETENTION = b"retention"
-# The position of the scan for jobs that wait for a tick which was removed from their schedule's table.
+# The position of the scan for jobs whose next tick was removed from their schedule's tick table, as after a change of a
+# calendar. The scan gives them a new next tick.
 META_RESTAMPING = b"restamping"
-# Prefix, then a schedule's id: the time (u64) after which its ticks have changed.
+# Prefix, then a schedule's id: the time (u64) after which its ticks were replaced. The scan of META_RESTAMPING checks
+# the jobs that wait for a later tick.
 META_RESTAMP_AFTER = b"restamp_after"
-# Prefix, then a schedule's id: how many milliseconds (u64) before their ticks its jobs can be due; absent for 0.
+# Prefix, then a schedule's id: the most milliseconds (u64) by which jitter makes any of its jobs due before a tick;
+# absent for 0.
 META_EARLY = b"early"
 META_MEMBERSHIP = b"membership"
 # The number of executions (u64) that have ever been removed.
 META_REMOVED = b"removed_executions"
 # The id (u64) of the newest backfill.
 META_BACKFILLS = b"backfills"
-# Prefix, then a grant's name: a serialized internal.v1.PutGrant. From level 3 on.
+# Prefix, then a grant's name: the grant, as the serialized internal.v1.PutGrant command that set it. From level 3 on.
 META_GRANT = b"grant/"
 # A value of raftsched.v1.AccessMode (u8); absent means open. From level 3 on.
 META_ACCESS_MODE = b"access_mode"
 # Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.
 META_SESSION_NAMESPACE = b"session_namespace"
-# Present once each namespace has separate lanes. It is MOVING while old lanes may still have executions, and then
-# empty.
+# Present once the ready queue keeps each namespace in separate lanes, which begins when the first worker that is
+# restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that
+# namespaces shared, and then empty.
 META_LANES_BY_NAMESPACE = b"lanes_by_namespace"
 MOVING = b"\x01"
 
@@ -93,14 +101,14 @@ def meta_cursor(prefix: bytes) -> bytes:
 def meta_sole_lane(queue: int) -> bytes:
     """Returns the key of the row that records whether all jobs that a queue ever had belong to one lane.
 
-    The value is that lane's key without the queue, or empty if there are several. Before level 3 it ends with the
-    tenant.
+    The value is that lane's key without its first field, the queue; or empty if there are several lanes. A value
+    written before level 3 has only the lane's priority and tenant.
     """
     return b"share" + pack_small_id(queue)
 
 
 def meta_interned(kind: int) -> bytes:
-    """Returns the key of the newest interned id (u32) of the kind HANDLER or CONCURRENCY_KEY."""
+    """Returns the key of the highest id (u32) given to a name of this kind: keys.HANDLER or keys.CONCURRENCY_KEY."""
     return b"interned" + bytes((kind,))
 
 
@@ -110,6 +118,6 @@ def meta_refused(time_ms: int, origin: int, request: int) -> bytes:
 
 
 def refused_request(key: bytes) -> tuple[int, int]:
-    """Returns (origin, request) from a key of `meta_refused`."""
+    """Returns the proposing node and its request number from a key of `meta_refused`."""
     _, origin, request = _REFUSED.unpack(key[len(META_REFUSED) :])
     return origin, request

@@ -30,7 +30,8 @@ def unpack_membership(value: bytes) -> tuple[int, bytes]:
 class StateRow:
     """The state machine's position, replicated clock, digest and counters.
 
-    The machine keeps one instance, and commands change it on the core thread. `digest` is a running hash of all writes.
+    The machine keeps one object of this class, and commands change it on the core thread. `digest` is a running hash of
+    all writes.
 
     Invariant: the stored row matches the other tables, because each commit writes it in the same transaction.
     """

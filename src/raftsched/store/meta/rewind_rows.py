@@ -26,23 +26,26 @@ def ran_ahead(tick_ms: int, job_key: bytes) -> bytes:
 class RewindRow:
     """The latest rewind, and the progress of its sweep. All fields are zero before the first rewind.
 
-    The clock was set back to `to_ms`, by `by_ms`. The apply context keeps one instance, which the rewind and the steps
-    of its sweep change on the core thread.
+    The clock was set back to `to_ms`, by `by_ms`. The state machine keeps one object of this class, which the rewind
+    and the steps of its sweep change on the core thread.
     """
 
     # The number of rewinds so far.
     epoch: int = 0
     to_ms: int = 0
     by_ms: int = 0
-    # An upper bound on the clock at the time when any row that is not repaired yet was written.
+    # The highest time that the clock had shown before it was set back. No row that still needs repair was written
+    # later.
     from_ms: int = 0
     # The id of the newest execution at the time of the rewind.
     last_execution: int = 0
-    # Bounds on the times of all ticks that ever ran ahead.
+    # The earliest and the latest tick that any job ever ran while the clock was ahead. A tick outside this range needs
+    # no lookup under META_RAN_AHEAD.
     ran_from_ms: int = 0
     ran_until_ms: int = 0
-    # The scan of one job's history, which may take several steps: the job, the next execution to read, and the earliest
-    # tick found (0 if the history reaches back before `to_ms`).
+    # The sweep scans each job's executions, newest first, for ticks after `to_ms`, which may take several steps. These
+    # are the job, the next execution to read, and the earliest such tick so far. The last becomes 0 when the scan finds
+    # a tick up to `to_ms`, or an execution that has been removed.
     scanned_job: int = 0
     scan_at: int = 0
     earliest_ms: int = 0
@@ -66,5 +69,8 @@ class RewindRow:
         return self.ran_from_ms <= tick_ms <= self.ran_until_ms and self.epoch > 0
 
     def excess_ms(self, stamp_ms: int, now_ms: int) -> int:
-        """Returns how far a stored timestamp must move back. Only a timestamp in the future is known to be wrong."""
+        """Returns how far to move a future timestamp back: at least `by_ms`, and enough to reach `now_ms`.
+
+        For any other timestamp it returns 0, since that may have been written while the clock was right.
+        """
         return max(self.by_ms, stamp_ms - now_ms) if stamp_ms > now_ms else 0

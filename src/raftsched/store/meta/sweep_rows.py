@@ -10,15 +10,16 @@ from dataclasses import dataclass
 
 # The key of the SweepRow, which exists while a sweep is in progress.
 META_SWEEP = b"sweep_position"
-# An empty row, which exists while no reference to an interned row has been dropped since the last sweep began.
+# An empty row that means that no further sweep is needed. It is deleted when any row stops referring to a profile, a
+# schedule or a name, which may have become unused.
 META_SWEPT = b"swept"
 # (META_MARKS, kind u8, id // IDS_PER_ROW u32) -> a bit for each id, set once the current sweep has found it in use
 META_MARKS = b"sweep_marks"
-# A Bloom filter of the `interned` keys of removed namespaces, queues and handlers. It lets a list's filter distinguish
-# a name that is no longer used from a mistyped one.
+# A Bloom filter of the `interned` keys of removed namespaces, queues and handlers. When a list request filters by an
+# unknown name, this distinguishes a name that is no longer used from a mistyped one.
 META_RETIRED = b"retired_names"
 
-# The kinds of marks for profiles and schedules. Names use their kinds from keys.py.
+# The values of `kind` in META_MARKS for profiles and schedules. Names use their kinds from keys.py, such as keys.QUEUE.
 PROFILE = 64
 SCHEDULE = 65
 IDS_PER_ROW = 512

@@ -14,8 +14,8 @@ _HEAD = struct.Struct(">Q")
 class HandlersRow:
     """The handlers of one session.
 
-    If `until_ms` is 0, they are those that the worker has named. Otherwise the worker has named none, and until that
-    time it gets all handlers except those that it has reported as missing.
+    If `until_ms` is 0, `handlers` are those that the worker has named. Otherwise the worker has named none, and
+    `handlers` means all except those that it has reported as missing. That exception expires at `until_ms`.
     """
 
     handlers: HandlerSet

@@ -1,7 +1,10 @@
-"""The layout of the table `queue_history`, which has each queue's statistics in steps of ten minutes. From level 3 on.
+"""The layout of the table `queue_history`, which has each queue's statistics by *step*: a bucket of ten minutes.
 
-(start of the step u64, hash of the queue's name) -> Figures, u64 each
-(start of the step u64, a zero byte, batch u64) -> empty: this RecordTimings command has been applied
+    (start of the step u64, hash of the queue's name) -> Figures, u64 each
+    (start of the step u64, a zero byte, batch u64) -> empty
+
+Each node adds the times that it has measured with RecordTimings commands. `batch` identifies such a command, and its
+row keeps a duplicate from being counted twice. The table exists from level 3 on.
 """
 
 import struct
@@ -21,7 +24,11 @@ FIGURES_BYTES = _FIGURES.size
 
 
 class Figures(NamedTuple):
-    """One queue's statistics for one step. `waits` and `durations` count the measurements in the corresponding sums."""
+    """One queue's statistics for one step.
+
+    A *wait* lasts from an execution's due time until it is leased, and a *duration* is the run time of an attempt.
+    `waits` and `durations` count the measurements in the corresponding sums.
+    """
 
     succeeded: int = 0
     failed: int = 0

@@ -14,8 +14,9 @@ _LIMITED = struct.Struct(">9xIII")
 # ready: (lane, first execution u64) -> see ready_rows.py
 # A lane is (queue u32, 255 - priority u8, tenant u32, handler u32, concurrency key u32, concurrency limit u32), so the
 # same limits apply to all of its executions. Names appear as interned ids, and concurrency key 0 means none.
-# Once lanes are split by namespace, a lane without a concurrency key has its namespace in place of the limit. A
-# concurrency key already belongs to one namespace.
+# Once a worker that is restricted to one namespace has connected, lanes are *split by namespace*: a lane without a
+# concurrency key has its namespace in place of the limit. A lane with a concurrency key needs no such field, because
+# the key's id already belongs to one namespace.
 QUEUE_BYTES = 4
 # The length of the prefix that consists of queue and priority.
 PRIORITY_PREFIX_BYTES = 5
@@ -26,7 +27,7 @@ LANE_BYTES = 21
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
 NO_CONCURRENCY_KEY = bytes(4)
 RANGE_FIRST = slice(-ID_BYTES, None)
-# suspects: (suspicion u8, lane, first execution u64) -> as in `ready`
+# suspects: (suspicion u8, lane, first execution u64) -> as in `ready`. model/suspicion.py defines the first byte.
 # worker_group_cursors: (prefix of a lane, digest of the group's handlers) -> a cursor, see limit_rows.py
 SUSPECT_SUSPICION = 0
 

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 LIMIT = struct.Struct(">IQIIQQI")
 
 # meta: meta_keys.meta_cursor(prefix) -> a cursor, whose layout depends on the prefix:
-#   queue: executions leased since a lower priority was served u8, that priority's byte in the lane key u8
-#   priority: the tenant served last u32, how much of its quantum it has had u32 (0: all of it)
-#   tenant queue: the last 12 bytes of the lane served last; not written while the tenant has only one lane
+#   queue: executions leased since a priority below the highest was last served u8, 255 - that priority u8
+#   priority: the tenant served last u32, how many executions it has had of those that its weight allows in one round
+#     u32 (0: all of them)
+#   tenant queue: the rest of the key of the lane served last; not written while the tenant has only one lane
 QUEUE_CURSOR = struct.Struct(">BB")
 TENANT_CURSOR = struct.Struct(">4sI")
 

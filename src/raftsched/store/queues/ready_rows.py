@@ -9,7 +9,8 @@ rows:
 
     mixed_runs: (queue u32, 255 - priority u8, first execution u64) -> ready_ms u64, then a bit for each execution that
         is still ready, the first in the lowest bit
-    mixed_runs: (that key, LANES) -> count u32, that many lanes, then a bit for each execution whose lane is listed
+    mixed_runs: (that key, LANES) -> count u32, the lanes of that many executions in order of id, then a bitmap that
+        says which executions these are. At first they are all; the list is shortened when few remain ready.
 """
 
 from collections.abc import Iterator, Sequence

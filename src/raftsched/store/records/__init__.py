@@ -1,1 +1,1 @@
-"""The layouts of alerts, the audit trail, the stored counts for metrics, the change feed and trace contexts."""
+"""The layouts of alerts, the audit trail, the counts for metrics, the log of events for clients, and trace contexts."""

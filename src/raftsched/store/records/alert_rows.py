@@ -12,9 +12,11 @@ from raftsched.store import keys
 from raftsched.store.executions.table import Reads
 from raftsched.v1.alert_pb2 import Alert, AlertChannel
 
-# Two single rows, u64 each: the number of alerts ever raised, and the log index of the last report or change of a rule.
-# A report that was computed before that index is ignored.
+# The key of the number of alerts ever raised (u64).
 RAISED = b"n"
+# The key of a log index (u64): that of the last change of a rule, or of the last ReportAlerts, the command with which a
+# node reports alerts that arise from time or from a machine's condition. A ReportAlerts that was computed from the
+# state before that index is ignored.
 DECIDED = b"i"
 # (namespace, a zero byte, name) -> AlertRule
 RULES = b"r"
@@ -33,9 +35,11 @@ DELIVERIES = b"d"
 # (the key of a pending delivery) -> WAITING
 DELIVERY_QUEUE = b"p"
 
-# A rule's rate limit: the start of its window, the alerts raised in it, and the last time that a window was full.
+# The rate limit on a rule's alerts: the start of the current time window, the alerts raised in it, and the last time
+# that a window reached its maximum.
 WINDOW = struct.Struct(">QIQ")
-# WAITING has a hash of the alert's subject, and the times of the last and next delivery attempts (0 before the first).
+# WAITING has a hash of the alert's *subject* (what it is about, such as one rule and job), and the times of the last
+# and next delivery attempts (0 before the first).
 SUBJECT_BYTES = 8
 WAITING = struct.Struct(f">{SUBJECT_BYTES}sQQ")
 

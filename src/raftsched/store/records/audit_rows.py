@@ -6,8 +6,9 @@
 
 `audit_creates` has the creates of one-offs, so that a flood of them cannot push other records out.
 
-`audit_links` indexes the records by *subject*: a job, a job name, a namespace or a proposal. Its second kind of row
-lists each record's subjects, in sections, so that the links can be found when the record is removed.
+`audit_links` indexes the records by *subject*: a job, a job name, a namespace, or the proposal (the Raft command) that
+made the change. Its second kind of row lists each record's subjects, so that the links can be found when the record is
+removed. A long list is split into several such rows, called *sections*.
 """
 
 import struct
@@ -16,7 +17,8 @@ from typing import NamedTuple
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2
 
-# A key prefix in `meta`: (META_ANNOUNCED, hash of node and address) -> a serialized AnnounceMember
+# A key prefix in `meta`: (META_ANNOUNCED, hash of node and address) -> a serialized AnnounceMember. It has the audit
+# record of a requested membership change, which joins the trail once Raft makes the change.
 META_ANNOUNCED = b"announced_member"
 SUBJECT_BYTES = 1 + keys.ID_BYTES
 NAMESPACE_SUBJECTS = b"n"
@@ -27,13 +29,14 @@ _HEAD = struct.Struct(">IQQI")
 class Head(NamedTuple):
     """The fixed start of a record's row.
 
-    Both (epoch, time_ms) and `jobs` ascend with the id, so neither needs an index.
+    Both (epoch, time_ms) and `jobs` ascend with the record's id, so a record can be found by its time, or by a job that
+    it created, without an index.
     """
 
     # The number of rewinds of the replicated clock so far.
     epoch: int
     time_ms: int
-    # The newest job id after the change, and the number of jobs that the change created.
+    # The highest job id in the cluster after the change, and the number of jobs that the change created.
     jobs: int
     created: int
 
@@ -58,7 +61,10 @@ def job_subject(job: int) -> bytes:
 
 
 def namespace_subject(namespace: str) -> bytes:
-    """Returns a namespace's subject. From level 3 on, it links the records that concern several namespaces."""
+    """Returns a namespace's subject.
+
+    From level 3 on, a record that concerns several namespaces is linked under each.
+    """
     return NAMESPACE_SUBJECTS + keys.digest_key([namespace.encode()])[: keys.ID_BYTES]
 
 
@@ -68,9 +74,9 @@ def name_subject(namespace: str, name: str) -> bytes:
 
 
 def proposal_subject(request: int) -> bytes:
-    """Returns a proposal's subject.
+    """Returns the subject of the command with this request number.
 
-    Each node numbers its requests from a random start, so the number alone is unique.
+    Each node numbers its requests from a random start, so the number is unique without the node's id.
     """
     return b"p" + keys.pack_id(request)
 

@@ -1,4 +1,6 @@
-"""The layout of the change feed, which has one row for each log entry that produced events.
+"""The layout of the change feed: the bounded log of job, execution and alert events that clients can follow.
+
+It has one row for each Raft entry that produced events.
 
     feed: index u64 -> time_ms u64, then the sections
     meta: META_FEED -> FeedHead
@@ -107,7 +109,8 @@ def _as_json(source: Source) -> bytes:
 
 def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:
     numbers, jobs, executions = [id_columns.unpack_ids(_widened(column)) for column in columns]
-    # A column of only zeros would be packed as empty. That cannot happen, since there are at least two sources.
+    # `_narrowed` packs a column of only zeros as an empty one, which would lose the length of `numbers`. That cannot
+    # happen: there are at least two sources, so some number is not 0.
     for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
         its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges(picked(executions, places)))))
         yield Section(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_ranges)
@@ -174,7 +177,7 @@ def _widened(narrowed: bytes) -> bytes:
 def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
     """Splits a column of job ids into runs of (first id, count), which need not be maximal.
 
-    Adjacent jobs usually fire together, so a whole run is checked with one comparison.
+    Jobs with the same id // ADJACENT_IDS usually fire together, so such a run is checked with one comparison.
     """
     at = 0
     while at < len(column):
@@ -189,9 +192,9 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
 
 @lru_cache(maxsize=4_096)
 def _adjacent_ids_from(job_key: bytes) -> tuple[int, bytes]:
-    """Returns a job's id, and the column of ids from it to the last adjacent job.
+    """Returns a job's id, and the column of the ids from it to before the next multiple of ADJACENT_IDS.
 
-    Fire, Lease and Ack reuse the result.
+    It is cached, because the events of firing, leasing and acknowledging a batch list the same jobs.
     """
     low = job_key[-1]
     count = keys.ADJACENT_IDS - low % keys.ADJACENT_IDS
