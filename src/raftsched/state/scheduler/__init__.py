@@ -4,21 +4,24 @@ Fire (state/commands/fire.py) adds PENDING executions, and Lease (state/commands
 here changes on the core thread, and is rebuilt from the store when a node starts. The choice depends on the store and
 the Lease command alone, so every replica grants the same lease.
 
-The ready executions form a tree of four levels:
+The ready executions form a tree of four tiers:
 
     queue -> priority -> tenant queue -> lane -> executions, oldest first
 
 A *tenant queue* holds the executions of one tenant at one priority of a queue. A *lane* is the FIFO subqueue within it
-for one handler and concurrency key (and, from level 3 on, one namespace), so the same limits apply to all executions of
-a lane. A lane's key begins with the keys of its ancestors (store/queues/lane_keys.py); the code calls the key of any
-node of the tree a *prefix*.
+for one handler and concurrency key, so the same limits apply to all executions of a lane. Once a worker that is
+restricted to one namespace has connected, each namespace also gets separate lanes.
+
+A lane's key begins with the keys of its ancestors (store/queues/lane_keys.py); the code calls the key of any node of
+the tree a *prefix*.
 
 A lease of n executions is allocated from the top down (`round_robin.py`):
 
 1. Queues are served in the order in which the command names them.
 2. Within a queue the highest priority goes first. One execution in ten goes to the lower priorities, round-robin, so
    that they do not starve.
-3. Within a priority, tenants are served by weighted round-robin. A tenant's quantum is its weight, 1 by default.
+3. Within a priority, tenants are served by weighted round-robin. A tenant's *quantum*, the number of executions that it
+   gets in one round, is its weight: 1 by default.
 4. Within a tenant queue, lanes are served round-robin, with a quantum of one execution.
 5. Each lane gives up its oldest executions (`selection.py`).
 

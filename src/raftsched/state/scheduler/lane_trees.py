@@ -1,8 +1,9 @@
 """Sorted trees of the lanes that a lease can take executions from.
 
-The levels of a tree are queue, priority, tenant queue and lane, and each node is identified by its key prefix. A lane
-is *open* if it is neither empty nor throttled. lanes.py maintains the trees, and round_robin.py traverses them in key
-order.
+The tiers of a tree are queue, priority, tenant queue and lane. Each node is identified by a *prefix*: the part of a
+lane's key down to that tier. A node is *throttled* while it is known to be blocked by a concurrency or rate limit, and
+a lane is *open* if it is neither empty nor throttled. lanes.py maintains the trees, and round_robin.py traverses them
+in key order.
 """
 
 from bisect import bisect_left

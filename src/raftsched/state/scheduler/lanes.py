@@ -21,9 +21,9 @@ from raftsched.state.scheduler.lane_trees import LimitedTree, Tree
 from raftsched.state.scheduler.limits import handler_slot, key_slot
 from raftsched.store.queues import lane_keys
 
-# A lane with this many ready executions is *full*: there is no hurry to fire more for it (dispatch/fire_ahead.py). The
-# nodes together stop firing for a single lane below this number while its workers have enough, so a lane that is alone
-# never becomes full.
+# A lane with this many ready executions is *full*. While firing is behind, the due jobs of other lanes are then fired
+# first (dispatch/fire_ahead.py). A queue with a single lane does not reach this number while it has workers, because
+# the fire loops pause earlier (READY_ENOUGH in dispatch/fire_loop.py).
 FULL = 24_000
 # When one handler's or concurrency key's limit throttles more lanes than this, they move to a separate tree.
 MOST_THROTTLED_SINGLY = 64
@@ -34,8 +34,9 @@ class Lanes:
 
     A prefix is the key of a lane, a tenant queue, a priority or a queue. A slot is the number of a limit (limits.py).
 
-    Only the core thread changes it. `change` follows the ready queue. The allocator throttles what it finds blocked. A
-    prefix is unthrottled when a lease under its limit ends, when the limit changes, or when a rate limit has refilled.
+    Only the core thread changes it. ready.py calls `change` whenever executions are added or removed. round_robin.py
+    throttles a prefix when it finds its limit exhausted. A prefix is unthrottled when a lease under its limit ends,
+    when the limit changes, or when a rate limit has refilled.
 
     Invariants:
 
@@ -232,7 +233,8 @@ class Lanes:
     def throttle_tree(self, slot: int, until_ms: int | None) -> None:
         """Throttles the whole `LimitedTree` of the limit at `slot`. `until_ms` is as in `throttle`."""
         self._limited[slot].is_throttled = True
-        # The time goes only into the global heap, since the limit may span very many queues. `refill_ms` looks it up.
+        # The time goes only into the heap for all queues, since the tree may span very many queues. For one queue,
+        # `refill_ms` reads the times of its trees from `_refills` instead.
         self._schedule_refill(slot, until_ms, (b"",))
 
     @property
@@ -292,7 +294,8 @@ class Lanes:
             return
         self._refills[slot] = until_ms
         for queue in queues:
-            # This call drops stale items. On a node without workers for the queue, nothing else would drop them.
+            # This call drops the heap's stale items. Otherwise only `refill_ms` would drop them, and a node calls that
+            # only for queues that its own workers serve.
             self._next_refill_ms(queue)
             heappush(self._refill_heaps.setdefault(queue, []), (until_ms, slot))
 

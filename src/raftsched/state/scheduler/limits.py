@@ -17,8 +17,8 @@ from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
-# The units that one execution takes from a bucket. Rates are stored in executions per 1,000 s, which then equals units
-# per millisecond.
+# A token bucket's content is measured in millionths of an execution, so one execution takes this many units. A rate,
+# which is stored in executions per 1,000 s, is thus also the number of units added per millisecond.
 EXECUTION = 1_000_000
 
 _QUEUE = limit_pb2.LIMIT_SCOPE_QUEUE << 32
@@ -67,7 +67,8 @@ def content_at(row: limit_rows.LimitRow, now_ms: int) -> int:
 class Limits:
     """The table `limits` with a complete copy in memory, and the number of leased executions under each slot.
 
-    Only the core thread changes it: PutLimit changes the rows, and the start and end of each lease change the counts.
+    Only the core thread changes it. The PutLimit command sets a row, a lease takes from the token buckets in the rows,
+    and the start and end of each lease change the counts.
 
     Invariant: `_leased` equals the totals over all stored leases, whether or not a slot has a limit. Tenants are the
     exception until `_counts_tenants` is set.
@@ -181,7 +182,8 @@ class Limits:
     def release(self, profiles: Mapping[int, int]) -> list[int]:
         """Counts the end of leases, given as counts by profile id. Returns the slots whose concurrency capacity grew.
 
-        A slot with only a rate limit is not returned: unthrottling it would make every worker ask for a lease in vain.
+        The caller lets leases try those slots again. A slot with only a rate limit is not returned, because the end of
+        a lease does not refill its bucket: every worker would ask for a lease in vain.
         """
         slots, limits = self._by_slot(profiles), self._limits
         self._count(slots, -1)

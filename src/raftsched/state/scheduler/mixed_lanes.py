@@ -20,10 +20,10 @@ from raftsched.store.queues import lane_keys, ready_rows
 from raftsched.store.writer import Writer
 
 # The most executions in mixed ranges. This bounds the memory (8 bytes each) and the time of a restart. Further
-# executions are stored in their lanes' own ranges.
+# executions are stored in ordinary ranges, which have one lane each.
 MOST_MIXED = 4_000_000
-# When a range shrinks to one of these sizes, its list of lanes is compacted. Otherwise a single throttled execution
-# could keep a list of 100 kB alive.
+# A range's row lists the lane of each execution. When only this many executions are left ready, the others are dropped
+# from the list. Otherwise a single execution that waits for a limit could keep a list of 100 kB stored.
 _FEW_LEFT, _FEWEST_LEFT = 128, 8
 # From this many bits on, it is faster to set them in a string of digits than in a big integer.
 _MANY_BITS, _ONE = 32, ord("1")
@@ -42,7 +42,7 @@ class MixedLanes:
     """The mixed ranges of the ready queue. It is empty until `load` is called.
 
     `ReadyLanes` changes it on the core thread. `load` and removals update the statistics in `queues`; after `add`, the
-    caller does that.
+    caller does that. A *priority prefix* is the start of a lane's key, which has the queue and the priority.
 
     Invariant: an execution is in `_ids` exactly if its bit is set, both in `_ranges` and in the stored row.
     """
@@ -104,9 +104,10 @@ class MixedLanes:
         return self._ranges[priority][bisect_right(self._firsts[priority], execution) - 1].ready_ms
 
     def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution, lane) for a queue's lanes.
+        """Returns (oldest execution, lane) for a queue's lanes that have executions in mixed ranges.
 
-        Examines `most` lanes of all queues. Any thread may call it.
+        It examines only `most` lanes in all, including those of other queues, so the result may be incomplete. Any
+        thread may call it.
         """
         lanes = list(self._ids)[:most]
         return [(execution, lane) for lane in lanes if lane.startswith(queue) for execution in self.of(lane)[:1]]

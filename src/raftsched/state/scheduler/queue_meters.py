@@ -56,6 +56,7 @@ class ReadyAges:
 
     def __init__(self) -> None:
         self.count = 0
+        # The number of executions by the second in which they became ready. Holds no zeros.
         self._counts: dict[int, int] = {}
         # A min-heap of the seconds in `_counts`. Items below the top may be stale.
         self._heap: list[int] = []
@@ -72,7 +73,11 @@ class ReadyAges:
         self.count += count
 
     def remove(self, ready_ms: int, count: int) -> None:
-        """Removes `count` executions. If none is counted at `ready_ms` (level 1 stores 0), the oldest are removed."""
+        """Removes `count` executions that became ready at `ready_ms`.
+
+        If none is counted in that second, the oldest are removed instead. That happens at level 1, which stores no such
+        time, so that the caller passes 0.
+        """
         self.count -= count
         while count:
             second = ready_ms // 1000 if ready_ms // 1000 in self._counts else self._heap[0]

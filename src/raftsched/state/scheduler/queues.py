@@ -23,9 +23,9 @@ _OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
 
 
 class EntryClock(Protocol):
-    """The clock, level and latest clock rewind as of the entry that is being applied.
+    """The clock, level and latest clock rewind as of the log entry that is being applied.
 
-    The apply context provides them.
+    The state machine provides them.
     """
 
     now_ms: int
@@ -45,7 +45,11 @@ class QueueStats(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """A queue's ready plus due but unfired work, and since when its oldest unfired job has waited."""
+    """The backlog of a queue that has due jobs which have not fired yet.
+
+    `waiting` is an estimate of those jobs plus the queue's ready executions. The oldest of those jobs has waited since
+    `since_ms`.
+    """
 
     waiting: int
     since_ms: int
@@ -75,18 +79,19 @@ class Queues:
         # By queue: the time at which its oldest ready execution became ready, rounded down to a second.
         self.ready_since_ms: dict[str, int] = {}
         self.total_ready = 0
-        # A cache that state/queries/backlogs.py writes, on any thread: the range of times for which its latest count is
-        # valid, and that count.
+        # The backlogs that state/queries/backlogs.py last estimated, by queue, after the range of times for which they
+        # may be reused. That module writes this cache, on any thread.
         self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
-        # The successes and failures in the entry that is being applied, by queue and Flow. They go into the queue
-        # history at the end of the entry. Empty below level 3.
+        # The successes and failures in the entry that is being applied, by queue and Flow. At the end of the entry they
+        # are added to the stored statistics in the table `queue_history`. Empty below level 3.
         self.outcomes: dict[str, list[int]] = {}
         self._ages: dict[str, ReadyAges] = {}
         # The queues that became non-empty since the last `take_filled`, as an ordered set.
         self._filled: dict[str, None] = {}
         self._rates: dict[str, Rates] = {}
-        # The interned ids of the queues that may have leased executions, which `stats` needs to find their counts.
+        # By name: the interned ids of the queues that may have leased executions. `stats` needs them because `limits`
+        # counts leased executions by id.
         self._numbers: dict[str, int] = {}
         for _, value in writer.cursor(writer.tables.leases):
             for number in rows.LeaseRow.unpack(value).profiles:

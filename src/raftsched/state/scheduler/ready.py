@@ -35,8 +35,8 @@ from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 from raftsched.store.writer import Writer
 
-# Newly fired executions of one queue and priority form a mixed range if the lane changes at least this often from one
-# id to the next.
+# The executions that one Fire creates for one queue and priority form a mixed range if, in order of id, their lane
+# changes at least this many times.
 MIXED_FROM = 16
 # The most round-robin cursors that are cached. When the cache is full, it is cleared.
 CACHED_CURSORS = 100_000
@@ -67,8 +67,9 @@ class _CursorCache(dict[bytes, bytes]):
 class ReadyLanes:
     """One ready queue: its stored ranges, its index of lanes, and its round-robin cursors.
 
-    The main ready queue has `suspicion` 0. Any other value makes it the ready queue of the suspects at that level of
-    suspicion (suspects.py). Suspects have been through the round-robin once already, so their queues keep no cursors.
+    The main ready queue has `suspicion` 0. With any other value, it is the ready queue of the suspects that have this
+    grade of suspicion (suspects.py). A suspect was already given its fair place by the round-robin when it was first
+    leased, so these queues keep no cursors.
 
     Commands change it on the core thread. A lease calls `select`, and then `take`.
 
@@ -86,11 +87,12 @@ class ReadyLanes:
         self._catalog = catalog
         self._queue_stats = queues
         self._worker_groups = queues.worker_groups
-        # The index of all lanes. It is changed only through `_group_lanes`, which also updates the worker groups'
-        # views.
+        # The index of all lanes. It is changed only through `_group_lanes`, which also updates the filtered copies of
+        # it that some worker groups use.
         self._lanes = Lanes()
         self._group_lanes = WorkerGroupLanes(self._lanes, catalog, queues.worker_groups)
-        # The cursors of worker groups that can run only a part of a queue. None in a ready queue of suspects.
+        # The cursors of the worker groups that lack a handler for some of their queue's executions. None in a ready
+        # queue of suspects.
         self._group_cursors = None if suspicion else WorkerGroupCursors(writer)
         # The cursors that all other worker groups share.
         self._cursors = _CursorCache(writer)
@@ -139,7 +141,7 @@ class ReadyLanes:
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
         """Adds the executions that one Fire created.
 
-        `lanes` has the lane of each id from `first` on. None is a suspect.
+        `lanes` has the lane of each id from `first` on. New executions are never suspects.
         """
         if len(few := list(islice(_runs_by_lane(first, lanes), MIXED_FROM))) < MIXED_FROM:
             self.add_ranges(few)
@@ -148,7 +150,7 @@ class ReadyLanes:
         ranges: list[tuple[bytes, int, int]] = []
         for priority, found in groupby(lanes, priority_of):
             alike = list(found)
-            # `ready_ms` is 0 at level 1, which has no mixed ranges.
+            # `ready_ms` is 0 exactly at level 1, so its test keeps mixed ranges out of that level.
             if ready_ms and self._mixed.has_capacity and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
                 self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))
@@ -255,9 +257,9 @@ class ReadyLanes:
         return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
 
     def take_without_namespace(self, limit: int) -> dict[int, int]:
-        """Removes up to `limit` executions from lanes that predate the split of lanes by namespace.
+        """Removes up to `limit` executions from the old lanes that namespaces shared, after each has got its own lanes.
 
-        Returns the time at which each became ready, by execution id. The caller moves them to new lanes with
+        Returns the time at which each execution became ready, by id. The caller moves them to the new lanes with
         `put_back`.
         """
         amounts: dict[bytes, int] = {}
@@ -275,7 +277,10 @@ class ReadyLanes:
         return ready_ms
 
     def put_back(self, lane: bytes, executions: Sequence[int], ready_ms: int) -> None:
-        """Adds executions, in ascending order, with their original ready time. The rates do not count them again."""
+        """Adds executions, in ascending order, with their original ready time.
+
+        They do not count as newly ready in the queue's statistics.
+        """
         for first, count in columns.ranges(executions):
             self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
         add_count(self._in_ranges, lane, len(executions))
@@ -311,9 +316,10 @@ class ReadyLanes:
         self._cursors.pop(prefix, None)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
-        """Unthrottles, for every worker group, what the limits at these slots have blocked.
+        """Unthrottles, for every worker group, the lanes that the limits at these slots have blocked.
 
-        They may have capacity again.
+        Call it when the limits may have capacity again. A slot is the number of a limit (limits.py), and leases skip a
+        throttled lane.
         """
         for lanes in self._group_lanes:
             lanes.unthrottle(slots)

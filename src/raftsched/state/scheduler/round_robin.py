@@ -4,11 +4,16 @@
   highest non-empty one. The lower priorities share these round-robin. All other executions go to the highest
   priorities. With n non-empty priorities, each therefore gets at least one of any LOWER_PRIORITY_EVERY × (n - 1)
   consecutive executions.
-* Tenants of one priority are served round-robin. A tenant's quantum is as many executions as its weight.
+* Tenants of one priority are served round-robin. A tenant's *quantum*, what it gets in one round, is as many executions
+  as its weight.
 * The lanes of a tenant (one for each handler and concurrency key) are served round-robin, with a quantum of one.
 
-Executions whose limit is exhausted count as absent. The allocation is a function of the store alone: it does not depend
-on which lanes this node has throttled. The package's docstring has an example.
+A *prefix* is the key of a queue, priority, tenant queue or lane. Each round-robin stores its position, the *cursor*,
+under its prefix. A *slot* is the number of a limit (limits.py).
+
+Executions whose limit is exhausted count as absent. The node *throttles* their lanes, which makes later leases skip
+them (lanes.py). That only saves time: the allocation is a function of the store alone. The package's docstring has an
+example.
 """
 
 from __future__ import annotations
@@ -117,11 +122,11 @@ class _Tenant:
 
 
 class Allocator:
-    """Allocates one lease. Its only side effect is to throttle the prefixes that it finds blocked by a limit.
+    """Allocates one lease, on the core thread. Its only side effect is to throttle the prefixes that it finds blocked.
 
-    A lease may serve a different tenant with each execution, so a `_Tenant` object is created only when necessary: when
-    a limit applies to the tenant or its lanes, or when one lane cannot supply the request alone. Otherwise the stored
-    cursor suffices to pick the lane. Both paths must allocate identically.
+    A lease may serve a different tenant with each execution, so creating a `_Tenant` object for each would be slow. One
+    is created only when a limit applies to the tenant or its lanes, or when one lane cannot supply the request alone.
+    Otherwise the stored cursor suffices to pick the lane. Both paths must allocate identically.
 
     Invariant: `_amounts` never exceeds a lane's count, and `_spent` never exceeds a limit's capacity.
     """
@@ -135,18 +140,21 @@ class Allocator:
         self._lanes: Lanes
         self._read_cursor: ReadCursor
         self._cursors: dict[bytes, bytes] = {}
-        # The round-robin of each priority, the state and the weight of each tenant queue, and the handler's limit of
-        # each lane.
+        # By priority: the round-robin over its tenants.
         self._round_robins: dict[bytes, _RoundRobin] = {}
+        # By tenant queue: the round-robin over its lanes, if it needs one.
         self._tenants: dict[bytes, _Tenant] = {}
+        # By tenant queue: its tenant's weight. A missing weight is 1.
         self._weights: dict[bytes, int] = {}
+        # By lane: the limit of its handler, if that has one.
         self._caps: dict[bytes, Sequence[Cap]] = {}
         # By slot: how many executions this lease has charged to a tenant's, handler's or concurrency key's limit.
         self._spent: dict[int, int] = {}
         # The prefixes that were found blocked, each with the slot of its limit. Throttling changes the trees, so it
         # waits until the traversal of the queue has ended.
         self._blocked: list[tuple[bytes, int]] = []
-        # The slots of exhausted limits whose whole `LimitedTree` is to be throttled then.
+        # The slots of exhausted limits whose lanes have a separate tree (`LimitedTree`). Each such tree is throttled as
+        # a whole when the traversal has ended.
         self._exhausted: set[int] = set()
 
     def select(self, queues: Mapping[bytes, tuple[Lanes, ReadCursor]], limit: int) -> Allocation:
@@ -181,8 +189,8 @@ class Allocator:
         lower = _RoundRobin(iter(in_serving_order), self._allocate_priority, {})
         taken = to_lower = lower.allocate((since_lower + limit) // LOWER_PRIORITY_EVERY)
         if to_lower:
-            # The placeholder fixes this cursor's position in the dict. The order of writes is part of the state's
-            # digest.
+            # The cursor's real value is set below. This placeholder only fixes its position in the dict, which is the
+            # order in which the cursors are written, and so affects the state's digest.
             last, self._cursors[queue] = lower.last[lane_keys.LANE_PRIORITY], b""
         for priority in priorities:
             taken += self._allocate_priority(priority, limit - taken)
@@ -287,7 +295,8 @@ class Allocator:
         Records the handler's limit.
         """
         limits, (handler, concurrency_key, concurrency_limit) = self._limits, lane_keys.lane_limited(lane)
-        # This lease itself may have used up the limit. The lane is then skipped, but not throttled.
+        # This lease itself may have used up the limit. The lane is then skipped, but not throttled, since the caller
+        # may yet discard or shorten this allocation.
         has_capacity_left = True
         if limits.handlers and (capacity := limits.capacity(slot := handler_slot(handler), self._now_ms)) is not None:
             if capacity <= 0:
@@ -327,7 +336,7 @@ class Allocator:
     def _has_capacity(self, slot: int, concurrency_limit: int) -> bool:
         """Whether the limit at `slot` admits one more execution in this lease.
 
-        `concurrency_limit` is 0 for a handler.
+        For a concurrency key, `concurrency_limit` is the limit that its jobs state. For a handler it is 0.
         """
         capacity = self._limits.capacity(slot, self._now_ms)
         if concurrency_limit:

@@ -114,8 +114,8 @@ class Selection:
         self._reader = reader
         self.amounts, self.cursors = allocation
         self.fronts = reader.fronts(self.amounts)
-        # The queues of which the worker can run only a part, each with the worker's handlers. The cursors of these
-        # queues belong to the worker's group.
+        # The queues for which the worker lacks some handlers, each with the handlers that it has. The round-robin
+        # cursors of these queues are stored separately for the worker's group.
         self.partial = partial
 
     def ids(self) -> list[int]:
@@ -136,9 +136,9 @@ class Selection:
         return [execution for ids in by_lane.values() for execution in sorted(ids)]
 
     def cut(self, amount: int) -> None:
-        """Keeps only the first `amount` executions in round-robin order.
+        """Keeps only the first `amount` executions in round-robin order, to fit a limit on the lease's payload bytes.
 
-        The cursors are not corrected; they are close enough.
+        The cursors stay as if all had been taken, so the lanes that were cut off wait for the next round.
         """
         kept = {}
         for lane, allocated in self.amounts.items():

@@ -20,16 +20,16 @@ from raftsched.store.writer import Writer
 # A suspect that must run alone goes only to a session that was renewed within this time. If the worker were already
 # dead, the suspect would be blamed wrongly.
 RENEWED_WITHIN_MS = 1_000
-# The only worker of its group is not reserved for a suspect while it has a lease older than this, because that lease
-# may never end.
+# A worker that is reserved for a suspect gets no other work until its leases have ended. The only worker of its group
+# is not reserved while it has a lease older than this: that lease may never end, and the queue would stand still.
 LONG_RUN_MS = 60_000
 
 
 class Suspects:
     """The ready queues of suspects, and the number of suspects that each session has leased.
 
-    Commands change it on the core thread. The object is falsy while there is no suspect, and the hot path checks no
-    more.
+    Commands change it on the core thread. The object is falsy while there is no suspect, so that an ordinary lease
+    needs only that one test.
 
     Invariant: `_leased` equals the totals over the stored leases of suspects.
     """
@@ -88,7 +88,8 @@ class Suspects:
     def wanted_by(self, queue: str, handlers: HandlerSet) -> int:
         """Returns how many suspects a worker group may ask for.
 
-        A ready queue that waits for a rate limit counts as one.
+        A ready queue whose suspects all wait for a rate limit counts as one, so that a Lease is still proposed when the
+        limit refills.
         """
         return sum(
             ready.leasable(queue, handlers) or ready.refill_ms(queue, handlers) is not None
@@ -131,8 +132,8 @@ class Suspects:
     def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyLanes, int]]:
         """Yields each ready queue that an open session may lease from, with the most executions that it may take.
 
-        An empty worker is rare, so a suspect that must run alone comes first. The others follow from the lowest
-        suspicion up, since most of those executions are innocent.
+        A suspect that must run alone comes first, because a worker is rarely empty and the chance must be used. The
+        others follow from the lowest suspicion up, since most executions of low suspicion did not cause the crash.
         """
         was_renewed_lately = now_ms - self._sessions[session].renewed_ms <= RENEWED_WITHIN_MS
         if ALONE in self._ready and was_renewed_lately and self._oldest_lease_ms(session) is None:
@@ -146,8 +147,9 @@ class Suspects:
     def is_reserved_for_suspect(self, session: int, now_ms: int) -> bool:
         """Whether an open session should get no other work, so that it becomes empty and a suspect can run alone there.
 
-        The newest session of a worker group is chosen, since it is most likely the restarted worker. The result depends
-        on what this node has throttled, so only the lease loop may act on it; the state machine must not.
+        The newest session of a worker group is chosen, since it is most likely the worker that restarted after the
+        crash. The result depends on which lanes this node has found blocked by limits, and that may differ between
+        nodes. Only the lease loop may therefore act on it; the state machine must not.
         """
         alone = self._ready.get(ALONE)
         if alone is None:

@@ -1,8 +1,9 @@
-"""Stores the round-robin cursors of worker groups that can run only a part of their queue.
+"""Stores the round-robin cursors of the worker groups that lack a handler for some of their queue's executions.
 
-Each such group needs its own cursors. With shared cursors, one group would keep advancing them past tenants and lanes
-that only another group can serve. The values have the layout of ordinary cursors (store/queues/limit_rows.py).
-`ReadyLanes` removes them when their queue or tenant queue becomes empty.
+A cursor says which priority, tenant or lane was served last. Each such group needs its own cursors. With shared
+cursors, one group would keep advancing them past tenants and lanes that only another group can serve. The values have
+the layout of ordinary cursors (store/queues/limit_rows.py). `ReadyLanes` removes them when their queue or tenant queue
+becomes empty.
 """
 
 from collections.abc import Iterable
@@ -35,7 +36,10 @@ class WorkerGroupCursors:
         return self._cursors.get(prefix[: lane_keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest, b"")
 
     def put(self, handlers: HandlerSet, prefix: bytes, cursor: bytes, serving: Iterable[HandlerSet]) -> None:
-        """Stores a group's cursor. Its first cursor at a prefix evicts those of groups that are no longer `serving`."""
+        """Stores a group's cursor. `serving` has the handlers of each group that now serves the queue.
+
+        When a group stores its first cursor at a prefix, the cursors there of groups outside `serving` are deleted.
+        """
         by_digest = self._at(prefix)
         if handlers.digest not in by_digest:
             for digest in sorted(by_digest.keys() - {worker_group.digest for worker_group in serving}):

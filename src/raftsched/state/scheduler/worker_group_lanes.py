@@ -17,7 +17,10 @@ from raftsched.store.queues import lane_keys
 
 
 class _Queue:
-    """The non-empty lanes of one queue by handler, and the worker groups' views of them."""
+    """The non-empty lanes of one queue by handler, and the worker groups' views of them.
+
+    `WorkerGroupLanes` changes it.
+    """
 
     __slots__ = ("lanes", "names", "views")
 
@@ -34,7 +37,7 @@ class WorkerGroupLanes:
     """Keeps the complete set of lanes, `whole`, and the worker groups' views consistent.
 
     `ReadyLanes` changes it on the core thread. Invariant: each lane in a view has the same count there as in `whole`.
-    Throttling is not shared: each view finds out separately which lanes a limit blocks.
+    Each view finds out separately which lanes are *throttled*, that is blocked by a limit.
     """
 
     def __init__(self, whole: Lanes, catalog: Catalog, worker_groups: WorkerGroups) -> None:

@@ -28,7 +28,7 @@ class WorkerGroups:
     def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
         self._writer = writer
         self._table = writer.tables.session_handlers
-        # The open sessions. The apply context owns this mapping.
+        # The open sessions. The state machine owns and changes this mapping.
         self._sessions = sessions
         # A copy of the table `session_handlers`. A session without a row accepts any handler.
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
