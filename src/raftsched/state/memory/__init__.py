@@ -5,7 +5,8 @@ thread. The views for leasing are in `state/scheduler/`.
 
 * Interned settings, schedules and names: `catalog`. The marks of the sweep that removes unused ones: `sweep_marks`.
 * The coming ticks of cron schedules: `ticks`. The tick tables that are out of date: `tick_versions`.
-* The change feed: `feed`. The work queue of job dependencies: `dependency_queue`. Rejected commands: `refusals`.
+* The log of events that clients can follow: `feed`. Rejected commands: `refusals`.
+* The queued work that follows from job dependencies, such as notifying downstreams: `dependency_queue`.
 * Alert rules and open alerts: `alerts`. Grants and the access mode, which `api/access/` reads: `access`.
 
 `job_metrics` is the exception: it has the statistics of one node, which no decision reads.

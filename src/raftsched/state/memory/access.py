@@ -1,4 +1,7 @@
-"""An in-memory copy of the grants and the access mode, which the API checks before each call."""
+"""An in-memory copy of the grants and the access mode, which the API checks before each call.
+
+The access mode says whether the cluster is open to all callers, or checks their roles.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -20,7 +20,8 @@ from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
 class Rule:
     """An alert rule with its open alerts, by job id. `key` is the rule's key in the table `alerts`.
 
-    A rule that may raise no more alerts raises one *summary alert* instead, which is kept under job id 0.
+    A rule that has reached a bound on its alerts (see `AlertIndex.is_full`) raises one *summary alert* for all further
+    jobs, which is kept under job id 0.
     """
 
     key: bytes
@@ -38,17 +39,23 @@ class Rule:
 
     @property
     def anchor(self) -> Hashable:
-        """The job id, job name or one label that every matching job has; None if the rule filters by none of these."""
+        """The value under which the rule is indexed: the job id, else the job name, else one label of its filter.
+
+        Every job that the rule watches has this value. It is None if the rule filters by none of these.
+        """
         message = self.message
         return message.job_id or message.job_name or min(message.labels.items(), default=None)
 
 
 class RuleGroup:
-    """The rules with the same kind, namespace, queue and handler, indexed by their `anchor`."""
+    """The rules with the same kind, namespace, queue and handler, indexed by their `anchor`.
+
+    Only `AlertIndex` changes it. Invariant: no list in `by_anchor` is empty.
+    """
 
     def __init__(self) -> None:
         self.by_anchor: dict[Hashable, list[Rule]] = {}
-        # A cache, which each change of the group clears.
+        # Caches `least_threshold_ms`. Each change of the group clears it.
         self._least_threshold_ms: int | None = None
 
     def __iter__(self) -> Iterator[Rule]:
@@ -72,7 +79,10 @@ class RuleGroup:
 
 
 def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[Rule]:
-    """Returns the groups' rules that watch a job, sorted because their order in memory differs by node."""
+    """Returns the groups' rules that watch a job.
+
+    They are sorted by key, so that all nodes raise their alerts in the same order.
+    """
     anchors: tuple[Hashable, ...] = (None, job)
     labels: dict[str, str] = {}
     if len(job_row) > rows.JOB.size:
@@ -114,8 +124,9 @@ class AlertIndex:
         self.alarms: dict[Subject, Alert] = {}
         # The open alerts of rules, by job key and alert id. Summary alerts are under NO_JOB.
         self.by_job: dict[bytes, dict[int, Alert]] = {}
-        # These count the changes to time-based rules and to the delivery queue since the state was loaded. They are not
-        # replicated; the node compares them to notice changes.
+        # These count the changes, since the state was loaded, to the rules that time alone can trigger, and to the
+        # queue of undelivered alerts. They are not replicated; the node compares them with earlier values to notice
+        # changes.
         self.timed_rules_version = self.delivery_queue_version = 0
         for key, value in alert_rows.scan(writer, alert_rows.RULES):
             rule = self.add_rule(AlertRule.FromString(value))
@@ -145,7 +156,7 @@ class AlertIndex:
         return rule.raised >= alerts.RAISED_PER_WINDOW and 0 <= now_ms - rule.window_ms < alerts.WINDOW_MS
 
     def is_muted(self, rule: Rule, now_ms: int) -> bool:
-        """Whether a further breach would change nothing, because the rule is full and its summary alert is open."""
+        """Whether the rule `is_full` and its summary alert is open, so that no further job could raise an alert."""
         return 0 in rule.open and self.is_full(rule, now_ms)
 
     def add_rule(self, message: AlertRule) -> Rule:

@@ -34,16 +34,17 @@ from raftsched.v1 import job_pb2, worker_pb2
 CACHE_ENTRIES = 50_000
 # The same bound for profiles, about 70 MB. An execution's profile is needed when it fires, is leased and ends.
 CACHED_PROFILES = 120_000
-# The most profiles, and the most schedules, that can ever be created. Their ids have four bytes, as do the ids of the
-# names that a profile or a limit introduces. The remaining ids are reserved for the names of limits, and for the
-# command that crosses this bound.
+# The most profiles, and the most schedules, that can ever be created. Their ids have four bytes and are never reused,
+# and the same goes for names. A new profile or a new limit adds at most one name of each kind. The bound is lower than
+# 2 ** 32 to leave ids for the names in limits, and for the command that crosses it.
 MOST_INTERNED = (1 << 32) - (1 << 24)
 # The overlap policies that need to know every unfinished execution of a job.
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
-# The fields of a profile that are sent to workers, as a JobKind.
+# The fields of a profile that are sent to workers. A lease carries them as a JobKind message (worker.proto).
 _IN_KIND = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")
 _kind_values = attrgetter(*_IN_KIND)
-# Equal sources share one object, which makes comparing those of a lease fast.
+# A *source* is the namespace, queue and handler under which events are recorded. Equal sources share one object, which
+# makes comparing the sources of a batch fast.
 _source = lru_cache(maxsize=1_024)(Source)
 
 
@@ -88,7 +89,8 @@ class Profile:
     concurrency_key: int
     # The key of the lane (the subqueue of the ready queue) in which executions with this profile wait.
     lane: bytes
-    # `_derive_settings` computes this field and those after it. `source` has the names that the change feed records.
+    # `_derive_settings` computes this field and those after it. `source` has the names of the namespace, queue and
+    # handler, for the events that clients can follow (feed.py).
     source: Source
     jitter_ms: int
     # How long before its tick an occurrence can be due at most. It is 0 unless the jitter is centred on the tick.
@@ -107,7 +109,8 @@ class Profile:
     tracks_unfinished: bool
     # 0 if the jobs have no start deadline.
     start_deadline_ms: int
-    # Whether Fire may take its fast path, because no policy requires a decision for each job.
+    # Whether the Fire command may fire the jobs in batches, because they have no start deadline, no `max_runs`, and no
+    # overlap policy that lists their unfinished executions.
     fires_in_batches: bool
     # An opaque value that is equal for profiles whose jobs fire by the same rules.
     firing: str
@@ -160,7 +163,7 @@ def _firing(*settings: int) -> str:
 def decode_profile(profile_id: int, value: bytes, *, by_namespace: bool = False) -> Profile:
     """Decodes a row of the table `profiles`. Raises ImpossibleState if it cannot be read.
 
-    With `by_namespace`, the profile's lane is specific to its namespace.
+    With `by_namespace`, the key of the profile's lane includes its namespace.
     """
     namespace, queue, tenant, handler, concurrency_key = rows.PROFILE.unpack_from(value)
     try:
@@ -227,14 +230,16 @@ class Catalog:
         self._tables = writer.tables
         # The machine's state row, which has the newest ids of profiles, schedules, namespaces, queues and tenants.
         self._state = state
+        # The ids that the sweep in progress has found in use, and so will not remove.
         self.marks = SweepMarks(writer)
         # The shortest retention age that any profile has set (0: none), and whether any profile limits the number of
         # kept executions. Retention uses them to skip work.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
-        # Whether each namespace has separate lanes, and whether executions from before that split are still being moved
-        # to the new lanes.
         value = writer.get(writer.tables.meta, meta_keys.META_LANES_BY_NAMESPACE)
+        # Whether each namespace has separate lanes, which begins when the first worker that is restricted to one
+        # namespace connects; and whether executions are still being moved there from the older lanes that namespaces
+        # shared.
         self.by_namespace, self.moves_lanes = value is not None, value == meta_keys.MOVING
         # Caches `namespace_of`, by the (kind, id) of the interned name.
         self._lane_namespaces: dict[tuple[int, int], str] = {}
@@ -243,7 +248,8 @@ class Catalog:
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
-        # Caches the rows `meta_keys.meta_sole_lane` by queue; None if a queue has no row.
+        # By queue: the one lane that all its jobs have had, b"" if they have had several, or None if it has had no job.
+        # It caches the rows `meta_keys.meta_sole_lane`.
         self._sole_lanes: dict[int, bytes | None] = {}
 
     def _forget_profiles(self) -> None:
@@ -261,7 +267,8 @@ class Catalog:
     def trim(self) -> None:
         """Clears the caches that are too large.
 
-        Call it only after a commit, when other threads can find every row stored.
+        Call it only after a commit. Until then, other threads can find a new profile only in the cache, not in the
+        store.
         """
         if len(self._profiles) > CACHED_PROFILES:
             self._forget_profiles()
@@ -303,7 +310,11 @@ class Catalog:
             self._traits[number] = traits
 
     def kinds(self, profile_ids: Collection[int]) -> dict[int, bytes]:
-        """Returns, by profile id, a serialized LeaseBatch that contains only the profile's JobKind."""
+        """Returns each profile's settings for workers, by profile id.
+
+        Each is a serialized LeaseBatch message that contains only one JobKind, so that a lease's message can be built
+        by concatenation.
+        """
         found = {}
         for profile in self.by_id(profile_ids):
             if (kind := self._kinds.get(alike := (profile.common, profile.tenant))) is None:
@@ -316,7 +327,7 @@ class Catalog:
     def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
         """Converts counts by profile id into counts by traits.
 
-        The argument must not change afterwards, as it is cached.
+        The caller must not change the argument afterwards, because the result is cached by the argument's identity.
         """
         if profile_counts is not self._latest[0]:
             self._latest = profile_counts, sums(self.traits_of(profile_counts), profile_counts.values())
@@ -397,7 +408,7 @@ class Catalog:
                 continue
             for number, serialized in enumerate(given):
                 if self._writer.get(ids, keys.content(serialized)) is None:
-                    problem = f"is new, and the limit of {count:,} distinct ones is reached: use names again"
+                    problem = f"is new, and the limit of {count:,} distinct ones is reached: reuse an existing one"
                     raise InvalidField(problem, field=f"{field}[{number}]")
 
     def intern_profile(self, serialized: bytes) -> Profile:
@@ -462,11 +473,15 @@ class Catalog:
         return self.schedule(key), True
 
     def is_shared(self, queue: int) -> bool:
-        """Whether a queue may have had jobs of more than one lane. Only the pace of firing depends on the result."""
+        """Whether a queue may have had jobs of more than one lane.
+
+        The result only affects how far ahead of the workers the fire loop fires.
+        """
         lane = self._sole_lane(queue)
         if lane and lane_keys.QUEUE_BYTES + len(lane) < lane_keys.LANE_BYTES:
-            # Below level 3 the row recorded neither handler nor concurrency key. Assume several lanes if the whole
-            # cluster has had a second handler, or any concurrency key.
+            # A row from before level 3 has only the lane's priority and tenant, so the queue's jobs may differ in
+            # handler or concurrency key. Assume that they do if the whole cluster has had a second handler, or any
+            # concurrency key.
             handlers, concurrency_keys = (
                 int.from_bytes(self._writer.get(self._tables.meta, meta_keys.meta_interned(kind)) or b"")
                 for kind in (keys.HANDLER, keys.CONCURRENCY_KEY)

@@ -1,8 +1,8 @@
 """The dependency work queue: a stored FIFO of work that follows from job dependencies.
 
-A typical item notifies the downstream jobs that an upstream has ended. A command only appends items, because one job
-may have very many downstreams. At the end of each entry, the machine works off a bounded number of them
-(state/rules/dependencies/). An *instance* is a dependent job's run for one scheduled time.
+A typical item, of the kind NOTIFY, informs a job's downstreams of how the job ended for one scheduled time. One job may
+have very many downstreams, so a command only appends items. At the end of each entry, the machine carries out a bounded
+number of them (state/rules/dependencies/). An *instance* is a dependent job's run for one scheduled time.
 store/jobs/dependency_rows.py lists the kinds of items.
 """
 
@@ -15,7 +15,8 @@ from raftsched.store.jobs.declarations import queued_dependency_work
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
-# The number of queued NOTIFY items, by upstream job and by (scheduled time, whether the item may begin an instance).
+# The number of queued NOTIFY items, by upstream job and then by (scheduled time, whether the item may create a new
+# instance in a downstream).
 _Ends = dict[int, dict[tuple[int, bool], int]]
 
 
@@ -25,7 +26,8 @@ class DependencyQueue:
     Commands and the end of each entry change it, on the core thread. A row holds one item or a batch, and is keyed by a
     sequence number.
 
-    Invariant: every field equals what a restart would derive from the store, or replicas would write different keys.
+    Invariant: every field equals what a restart would derive from the store. Otherwise a restarted node would write
+    other rows than the nodes that kept running.
     """
 
     def __init__(self, writer: Writer) -> None:
@@ -50,10 +52,11 @@ class DependencyQueue:
         self._count([work], 1)
 
     def add_excluded(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
-        """Queues the notification that a recurring job may be excluded from these ticks, unless it is already queued.
+        """Queues the notification that a recurring job may have skipped the ticks from `first_ms` to `last_ms`.
 
-        A flag row records that the item is queued. Without it, a job would be notified once for each path from the
-        root.
+        Each downstream passes such a notification on, so a job that depends on the origin along several paths would get
+        it once for each path. A flag row therefore records that the item is queued, and a second call does nothing
+        until work on the item begins.
         """
         writer, flag = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
         has_downstreams = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
@@ -67,7 +70,7 @@ class DependencyQueue:
         return (time_ms, True) in ends or (time_ms, False) in ends
 
     def pending_end_ticks(self, job_key: bytes) -> list[int]:
-        """Returns the scheduled times of the job's queued notifications that may begin an instance downstream."""
+        """Returns the scheduled times of the job's queued NOTIFY items that may create a downstream's instance."""
         return [time_ms for time_ms, opens in self._ends_of(job_key) if opens]
 
     def is_skip_pending(self, job_key: bytes, time_ms: int) -> bool:
@@ -82,7 +85,7 @@ class DependencyQueue:
     def add_batch(self, batch: Sequence[Work]) -> None:
         """Appends several items as one row.
 
-        The row takes one sequence number for each item, so that `split` can use them.
+        The row takes one sequence number for each item, so that `split` can later give each item a row of its own.
         """
         self._next += len(batch)
         self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in batch]))
@@ -142,7 +145,7 @@ class DependencyQueue:
                     del self._ends[work.job]
 
     def _items(self, key: bytes) -> Iterator[Work]:
-        """Yields a row's items. As a generator it reads the row only if they are consumed."""
+        """Yields a row's items. As a generator, it reads the row only if the caller iterates."""
         yield from Work.unpack_all(self._writer.get_all(self._table, [key])[0])
 
     def _is_in_use(self) -> bool:

@@ -16,7 +16,8 @@ class EndedExecutions:
 
     def __init__(self, groups: Sequence[Group], *, are_skipped: bool = False) -> None:
         self.groups = groups
-        # Whether their occurrences are recorded as skipped.
+        # Whether they were cancelled before they started, and their occurrences are recorded as skipped. The metrics
+        # then do not count them as finished.
         self.are_skipped = are_skipped
 
     @classmethod

@@ -35,7 +35,8 @@ class Change:
     source: Source
     skip_reason: int = 0
     job_keys: list[bytes] = field(default_factory=list)
-    # Groups of executions, each with the positions of those that have this source.
+    # Groups of executions (store/executions/groups.py), each with the positions within it of the executions that belong
+    # to this change.
     executions: list[tuple[Group, Sequence[int]]] = field(default_factory=list)
     # The job ids of those executions, packed, with one item for each group.
     job_columns: list[bytes] = field(default_factory=list)
@@ -74,7 +75,10 @@ class Change:
 
 @dataclass(slots=True)
 class MixedChange:
-    """The change of a group of executions that have several sources. `traits` has one item for each execution."""
+    """The change of a group of executions that have several sources.
+
+    `traits` has each execution's settings, from which its source is read.
+    """
 
     type: int
     group: Group
@@ -164,9 +168,9 @@ class Feed:
         self.changes.append(Change(event_type, source, job_keys=job_keys, alert=alert.SerializeToString()))
 
     def _change(self, event_type: int, source: Source, skip_reason: int = 0) -> Change:
-        """Returns the last change if it matches, or else appends a new one.
+        """Returns the last change if it has this type, source and skip reason, or else appends a new one.
 
-        Extending an earlier one would reorder events.
+        An earlier matching change is not reused, because that would reorder events.
         """
         last = self.changes[-1] if self.changes else None
         kind = event_type, source, skip_reason

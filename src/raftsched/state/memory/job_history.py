@@ -26,7 +26,11 @@ def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Itera
 
 
 def is_fresh_success(execution: rows.ExecutionRow) -> bool:
-    """Whether this success shows that the job has recovered from its dead letters. A successful replay does not."""
+    """Whether the execution succeeded and is not the replay of a dead letter.
+
+    Only such a success resolves a job's alert about dead letters: a replay repeats an old run, and does not show that
+    new runs work.
+    """
     return execution.status == ExecutionState.SUCCEEDED and execution.cause != execution_pb2.EXECUTION_CAUSE_REPLAY
 
 

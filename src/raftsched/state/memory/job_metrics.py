@@ -1,7 +1,8 @@
 """The counters, histograms and timings about jobs that one node measures as it applies commands.
 
 They are not replicated. No decision reads them, and a restart resets them. The node exports the counters and histograms
-as metrics, and periodically proposes the timings for the replicated history of queues.
+as metrics. It periodically proposes the timings as a command, which adds them to each queue's replicated statistics by
+*step*, a bucket of ten minutes (store/queues/history_rows.py).
 """
 
 from collections import defaultdict
@@ -45,20 +46,21 @@ class Timings:
 
 
 class JobMetrics:
-    """The state machine's rules count on the core thread, and a scrape reads from another thread.
+    """One node's metrics about jobs. The state machine counts on the core thread, and a scrape reads from another.
 
-    Each meter's `most` bounds its number of label sets, which keeps a scrape below 1,000 series.
+    Each meter's `most` bounds its number of label sets, which keeps a scrape below 1,000 series. In further label sets,
+    the first `names` labels are replaced by a placeholder.
     """
 
     def __init__(self) -> None:
-        # By namespace, outcome and reason.
+        # The occurrences, by namespace, outcome and reason.
         self.occurrences = Meter(most=30, names=1)
-        # By handler, queue and outcome.
+        # The counts of outcomes, and in `durations` the run times in seconds, by handler, queue and outcome.
         self.finished = Meter(most=70, names=2)
         self.durations = Meter(most=14, names=2, bounds=(0.01, 0.1, 1, 10, 60, 600, 3_600))
-        # By queue.
+        # The seconds from an execution's due time to its lease, by queue.
         self.start_delays = Meter(most=8, names=1, bounds=(0.025, 0.1, 0.5, 1, 5, 15, 60, 600))
-        # By namespace.
+        # The lost leases, and in `stale_results` the results that arrived after their lease had ended, by namespace.
         self.leases_lost = Meter(most=8, names=1)
         self.stale_results = Meter(most=8, names=1)
         # The measurements that go into the history of queues.

@@ -12,7 +12,8 @@ from raftsched.store.writer import Writer
 
 # Longer than any duplicate can be in flight: a node retries for some seconds, and may be frozen in between.
 REMEMBERED_MS = 600_000
-# How many expired records are dropped for each new one. It is more than one, so that their number shrinks.
+# The most expired records that are dropped for each new record. It is more than one, so that expired records do not
+# pile up.
 FORGOTTEN_AT_ONCE = 2
 
 

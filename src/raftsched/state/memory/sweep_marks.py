@@ -14,7 +14,8 @@ from raftsched.store.writer import Writer
 class SweepMarks:
     """The sweep's position and marks, copied into memory so that commands pay nothing while no sweep is in progress.
 
-    Only the core thread uses it. Sweep moves the position, and both Sweep and interning add marks.
+    Only the core thread uses it. The Sweep command moves the position and marks the ids that it finds. Any command that
+    starts to use a profile, schedule or name during a sweep marks that too (catalog.py).
 
     Invariant: every field mirrors its rows in the table `meta`, because each method writes both.
     """
@@ -25,7 +26,8 @@ class SweepMarks:
         value = writer.get(self._meta, META_SWEEP)
         # How far the sweep in progress has come; None between sweeps.
         self.position = SweepRow.unpack(value) if value is not None else None
-        # True while no reference to an interned row has been dropped since the last sweep began.
+        # True while no further sweep is needed: since the last one began, no row has stopped referring to a profile, a
+        # schedule or a name.
         self.is_swept = writer.get(self._meta, META_SWEPT) is not None
         # Bitmaps of the marked ids, by (kind, id // IDS_PER_ROW).
         self._bits: dict[tuple[int, int], int] = {}

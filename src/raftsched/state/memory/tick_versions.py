@@ -19,8 +19,8 @@ from raftsched.store.writer import Writer
 class TickTableVersions:
     """The tz database release and calendar version of each tick table that a job uses.
 
-    Commands change it on the core thread. The order within its dicts may differ between replicas, so only the leader's
-    proposals may depend on that order, and no command may.
+    Commands change it on the core thread. The order within its dicts may differ between replicas, as after a restart.
+    The leader may use that order to choose what to propose, but applying a command must not depend on it.
 
     Invariant: a schedule is in `_database` exactly while a job uses it, and is then in `_by_database` under that
     release.
@@ -31,7 +31,7 @@ class TickTableVersions:
         self._tables = writer.tables
         self._catalog = catalog
         # The schedules in use, by the tz database release of their table ("" if no time zone matters). The inner dicts
-        # are ordered sets, from which the first few are taken at a time.
+        # serve as ordered sets.
         self._by_database: dict[str, dict[int, None]] = {}
         # The tz database release of each schedule in use.
         self._database: dict[int, str] = {}
@@ -90,7 +90,10 @@ class TickTableVersions:
         return len(self._behind_calendars) + sum(others)
 
     def calendars_version(self, schedule: Schedule) -> int:
-        """Returns the highest version among the schedule's calendars."""
+        """Returns the highest version among the schedule's calendars.
+
+        A calendar's version is the log index of its last change.
+        """
         return newest(self._writer.get(self._tables.calendars, key) for key in calendar_keys(schedule))
 
     def _note(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:

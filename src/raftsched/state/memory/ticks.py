@@ -35,7 +35,10 @@ TICKS_PER_ROW = 32
 
 @dataclass(frozen=True, slots=True)
 class ScheduleNeed:
-    """A cron schedule whose table is running out or is outdated. `last_tick_ms` is the table's last tick, or 0."""
+    """A cron schedule whose table is running out or is outdated. `last_tick_ms` is the table's last tick, or 0.
+
+    `rules` has the versions of the tz database and of the calendars with which the table was computed.
+    """
 
     schedule_id: int
     schedule: command_pb2.Schedule
@@ -57,10 +60,12 @@ class TickTables:
         self._writer = writer
         self._tables = writer.tables
         self._catalog = catalog
-        # By cron schedule in use: the time from which its table needs extending. A table that is final has no entry.
+        # By cron schedule in use: the time from which its table needs extending. A *final* table, which ends with the
+        # schedule's very last tick, has no entry.
         self._need_ms: dict[int, int] = {}
         # A min-heap of (time, schedule). An item that disagrees with `_need_ms` is stale.
         self._needs: list[tuple[int, int]] = []
+        # The versions of the tz database and of the calendars with which each table was computed.
         self.rules = TickTableVersions(writer, catalog)
         cursor = writer.cursor(self._tables.schedules)
         for key, value in cursor:
@@ -175,7 +180,7 @@ class TickTables:
     def remove_some(self, schedule: int, limit: int) -> int:
         """Deletes up to `limit` ticks of an unused schedule, and returns their number.
 
-        Below `limit`, the table is gone.
+        A result below `limit` means that the table is now gone, together with its rows in `meta`.
         """
         old = self._keys_before(schedule, keys.MAX_MS, limit)
         if old:
@@ -202,16 +207,17 @@ class TickTables:
         return keys.unpack_id(cursor.value()) if _seek_last(cursor, schedule) else 0
 
     def charge_reads(self, ticks: int) -> None:
-        """Charges the reading of this many ticks to the current command's budget of rows."""
+        """Adds the cost of reading this many ticks to `Writer.written_rows`, by which commands limit their work."""
         self._writer.written_rows += ticks // TICKS_PER_ROW
 
     def timetable(self, schedule: Schedule) -> Timetable:
         return Timetable(self, self._writer.cursor(self._tables.ticks), schedule)
 
     def has_ended(self, schedule: Schedule) -> bool:
-        """Whether the schedule has an end: an interval with an end time, or a cron schedule whose table is final.
+        """Whether the schedule has an end: an interval with an end time, or cron with its very last tick in the table.
 
-        If so, this also requests a new scan of the schedule's jobs that are awaiting ticks, which will complete them.
+        If so, it also restarts the scan of the schedule's jobs that are awaiting ticks. No further tick will come for
+        them, so that scan makes them COMPLETED.
         """
         if not (schedule.end_ms if schedule.every_ms else self.rules.of(schedule.id).is_final):
             return False
@@ -284,9 +290,9 @@ class Timetable:
         return self._every_ms > 0
 
     def may_tick_at(self, time_ms: int) -> bool:
-        """Whether the schedule could have a tick at this time.
+        """Whether the schedule could have a tick at this time: any time for an interval, and a whole second for cron.
 
-        Cron ticks fall on whole seconds, which triggers avoid.
+        A manual trigger gets a scheduled time that is not a whole second, so it is not mistaken for a cron tick.
         """
         return self.is_interval or time_ms % SECOND_MS == 0
 
@@ -321,8 +327,8 @@ class Timetable:
         """Skips from `tick_ms` to the latest tick up to `until_ms`.
 
         Returns (that tick, the tick before it, the number of ticks skipped), or (tick_ms, tick_ms, 0) if no later tick
-        qualifies. Pass the `number` of `tick_ms` if that tick may have been trimmed from the table; without it, the
-        trimmed ticks after `tick_ms` are not counted.
+        qualifies. Pass the `number` of `tick_ms` if `TickTables.trim` may have deleted that tick; without it, the
+        deleted ticks after `tick_ms` are not counted.
         """
         if self._every_ms:
             latest_ms = max(tick_ms, latest_interval_tick(self._every_ms, tick_ms, min(until_ms, self._until_ms)))
@@ -333,7 +339,7 @@ class Timetable:
             return tick_ms, tick_ms, 0
         found = self._find(until_ms)
         if found is None:
-            raise ImpossibleState("a tick is in the table and is not")
+            raise ImpossibleState("the tick table has a later tick, but the search for the latest tick found none")
         latest_ms, before_ms, latest_number = found
         before_ms = max(before_ms, tick_ms)
         if number is None:
@@ -346,7 +352,7 @@ class Timetable:
     def back(self, tick_ms: int, steps: int) -> int:
         """Returns the tick `steps` before `tick_ms`, which must be stored if it is a cron tick.
 
-        Stops at a gap in the table.
+        If the table lacks some of the ticks in between, it returns the earliest tick after the missing ones.
         """
         if self._every_ms:
             return tick_ms - steps * self._every_ms
@@ -387,7 +393,7 @@ class Timetable:
         return until_ms - tick_ms >= SECOND_MS and self.after(tick_ms) is None and not self.has_ended()
 
     def holds(self, tick_ms: int) -> bool:
-        """Whether the ticks after this one can be counted: for an interval always, for cron if it is stored."""
+        """Whether `tick_ms` is a tick in the table of a cron schedule. It is always True for an interval."""
         return self._every_ms > 0 or self.number(tick_ms) is not None
 
     def number(self, tick_ms: int) -> int | None:
