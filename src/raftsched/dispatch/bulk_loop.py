@@ -1,6 +1,7 @@
-"""The leader's background loop for bulk actions: searches for the next items, and proposes BulkStep.
+"""The leader's background loop for bulk actions: searches for the next items, and proposes a BulkStep command for them.
 
-One step is in flight at a time, and a pause follows it, so other commands always get in between two steps. The loop
+A bulk action, such as a cancel or a replay, applies to all *items* (jobs or executions) that match a filter. One
+BulkStep is in flight at a time, and a pause follows it, so other commands always get in between two steps. The loop
 runs on the core thread.
 """
 
@@ -20,12 +21,12 @@ from raftsched.v1 import bulk_pb2
 
 # The budget of one step's search, in units of about a microsecond.
 SEARCH_COST = 4_000
-# How many operations one item counts as, when commands are batched into an entry.
+# Commands are batched into log entries by their size in *operations*. One item counts as this many.
 OPS_PER_ITEM = 20
 PAUSE_S = 0.002
 FAILED_WAIT_S = 1.0
-# A bulk replay waits while one of its queues has this many ready executions, since new executions would queue up behind
-# the replayed ones. It still takes a step every LONGEST_DELAY_S, so a permanent backlog cannot stop it.
+# A bulk replay waits while one of its queues has workers and this many ready executions, since new executions would
+# queue up behind the replayed ones. It still takes a step every LONGEST_DELAY_S, so a permanent backlog cannot stop it.
 BACKLOG = 2_000
 LONGEST_DELAY_S = 1.0
 
@@ -53,6 +54,7 @@ class BulkLoop:
         self._clock = clock
         self._refusal_of_work = refusal_of_work
         self._in_flight = False
+        # The monotonic time at which the pause after the last BulkStep ends.
         self._not_before_s = 0.0
         # The applied index at which no action was running. Nothing is read again until another entry is applied.
         self._idle_at_index = -1

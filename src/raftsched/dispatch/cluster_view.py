@@ -31,7 +31,11 @@ class PeerView:
 
 @dataclass(frozen=True, slots=True)
 class VerificationView:
-    """This node's latest verification of its data. The fields are those of raftsched.v1.GetVerificationResponse."""
+    """This node's latest verification: the check in which all nodes hash their data at one log index, and compare.
+
+    The fields are those of raftsched.v1.GetVerificationResponse. `same` and `other` are the nodes whose hash is known
+    to equal this node's, and to differ from it.
+    """
 
     index: int
     state: int
@@ -46,7 +50,10 @@ class VerificationView:
 
 @dataclass(frozen=True, slots=True)
 class DiskView:
-    """A node's available disk space, and the part of it that is reserved for work that is already registered."""
+    """A node's available disk space, and its reserve.
+
+    The cluster refuses new work before disks fill into the reserve, so that the existing jobs can still run.
+    """
 
     available_bytes: int
     reserve_bytes: int
@@ -70,7 +77,7 @@ class LevelView:
 class ClockView:
     """How far the replicated clock is ahead of the nodes' clocks, and its latest rewind.
 
-    Each is 0 if it does not apply.
+    `ahead_ms` is 0 if the clock is not ahead, and the other times are 0 if it was never rewound.
     """
 
     ahead_ms: int = 0
@@ -83,8 +90,9 @@ class ClockView:
 class ClusterView:
     """The whole snapshot. `peers` has every member, including this node, and `leader_id` is None if no leader is known.
 
-    `is_cut_off` means that this node once knew the commit index, and has now had no leader for longer than an election
-    takes. `health` is a value of raftsched.v1.NodeHealth, `digest` is in hex, and `now_ms` is the replicated clock.
+    `is_cut_off` means that this node has lost contact: it had learned the commit index since it started, and has now
+    had no leader for longer than an election takes. `health` is a value of raftsched.v1.NodeHealth, `digest` is in hex,
+    and `now_ms` is the replicated clock.
     """
 
     node_id: int

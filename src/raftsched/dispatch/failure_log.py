@@ -24,8 +24,9 @@ class FailureLog:
     def __init__(self) -> None:
         # How many more failures get their own line in this period.
         self._lines_left = IN_FULL
-        # The number of failures that got no line, and below, their counts by error class.
+        # The number of failures that got no line.
         self._unlogged = 0
+        # Those failures by error class, for up to _MAX_CLASSES classes.
         self._classes: Counter[str] = Counter()
         # The log fields for the summary: the session, the worker, and the last error that got no line.
         self._fields: dict[str, object] = {}

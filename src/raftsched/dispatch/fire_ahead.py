@@ -1,16 +1,17 @@
 """Picks due jobs to fire out of order, so that one tenant's backlog does not delay the others.
 
-An ordinary Fire command takes the rows of the due index oldest first, whoever owns them. If a million rows of one lane
-(a subqueue of the ready queue) come first, every other lane would wait for them. While firing is behind, the fire loop
-therefore uses this module to scan the due rows in repeated passes, oldest first, and fires the rows of lanes that have
-few ready executions. The choice is local to this node; the state machine checks each row.
+An *ordinary* Fire command takes the rows of the due index oldest first, whatever their tenant. If a million rows of one
+lane (a subqueue of the ready queue) come first, every other lane would wait for them. While firing is behind, the fire
+loop therefore uses this module to scan the due rows in repeated passes, oldest first, and fires the rows of lanes that
+have few ready executions. The choice is local to this node; the state machine checks each row.
 
 The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
 
-* A *backlogged* lane had at least FULL ready executions when the scan reached it. It stays skipped, so that its jobs
-  still fire oldest first. If it runs low while the ordinary Fire is idle, the scan restarts at the oldest row.
-* A *dominant* lane has a large fraction of the oldest rows while the ordinary Fire is running. Picking its rows from
-  among the others would cost more than firing them all.
+* A *backlogged* lane had at least FULL (24,000) ready executions when the scan reached it. It stays skipped even if it
+  drops below that, because its later rows would otherwise fire before those already passed over. If it runs low while
+  the ordinary Fire is idle, the scan restarts at the oldest row.
+* A *dominant* lane has a large part of the rows that the ordinary Fire, while it is running, will take next. They will
+  soon fire anyway, and picking them from among the other rows would cost more than firing all rows in order.
 """
 
 import heapq
@@ -32,10 +33,11 @@ PASS_EVERY_S = 0.1
 # A pass starts this long before the due time at which the previous one ended, because a job that was created since may
 # have an earlier due time.
 LOOK_BACK_MS = 1_000
-# A backlogged lane runs low below this fraction of FULL. A restart is delayed by REST_PER_ROW_S for each row scanned,
-# which limits rescanning to 5 % of the time.
+# A backlogged lane *runs low* when its ready executions fall below this fraction of FULL. The restart that this causes
+# is delayed by REST_PER_ROW_S for each row scanned so far, which limits rescanning to 5 % of the time.
 LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
-# A lane is dominant if it has this fraction of the oldest rows. FRONT_ROWS rows of each shard are sampled.
+# The sample for finding dominant lanes is the first FRONT_ROWS rows of each of this node's shards, as far as they are
+# due in the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
 DOMINANT_FRACTION, FRONT_ROWS = 0.125, 32
 
 
@@ -64,10 +66,11 @@ class FireAhead:
         self._heads: list[tuple[int, bytes]] = []
         # The time at which the latest pass began, or None after a reset. A pass covers only the rows due by then.
         self._began_ms: int | None = None
+        # The monotonic time before which no new pass begins.
         self._next_pass_s = 0.0
         # The monotonic time before which a lane that runs low does not restart the scan.
         self._restart_not_before_s = self._clock.monotonic()
-        # The keys of the last pick, if its command fired only some of them. They are proposed again.
+        # The keys that `scan` last returned, if their Fire fired only some of them. They are proposed again.
         self._retry_keys: list[bytes] = []
 
     @property
@@ -96,7 +99,7 @@ class FireAhead:
     def scan(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
         """Advances the scan by one bounded step, and returns the keys of the due rows to fire now.
 
-        `fire_runs` says whether the ordinary Fire is running, rather than idle because workers have enough.
+        `fire_runs` is False while the ordinary Fire is idle because the workers have enough ready executions.
         """
         if self._retry_keys:
             again, self._retry_keys = self._retry_keys, []
@@ -111,7 +114,8 @@ class FireAhead:
         left = STEP_ROWS
         while self._heads and left > 0 and len(picked) < CHUNK_ROWS:
             _, start = heapq.heappop(self._heads)
-            # To keep the oldest rows first, read only to the end of the second in which another shard has a due row.
+            # The shards are merged by due second: this shard is read only to the end of the second in which the next
+            # row of any other shard is due.
             until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
             scanned = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
             picked += self._pick(scanned.keys, scanned.lanes)
@@ -124,7 +128,8 @@ class FireAhead:
     def fired(self, asked: Sequence[bytes], count: int) -> None:
         """Records that `count` of the picked rows, `asked`, have fired."""
         if 0 < count < len(asked):
-            # The command stopped early. The same keys are proposed again, and the rows that have fired are ignored.
+            # The command stopped early. All the keys are proposed again, and the state machine ignores those that have
+            # fired.
             self._retry_keys = list(asked)
 
     def _has_low_lane(self) -> bool:
@@ -133,7 +138,8 @@ class FireAhead:
     def _update_dominant_lanes(self, shards: Sequence[int], now_ms: int) -> None:
         """Finds the dominant lanes before the first pass.
 
-        Later, restarts the scan if one of them is no longer dominant.
+        Before a later pass, restarts the scan if one of them is no longer dominant, so that its skipped rows are
+        picked.
         """
         if not self.is_active:
             self._dominant = {

@@ -15,16 +15,17 @@ from raftsched.state.results import Fired, Result
 
 # The most rows for one Fire: enough to batch well, and few enough that the entry applies in about 10 ms.
 FIRE_LIMIT = 2_000
-# The limit after a Fire whose rows were cheap to fire (`Fired.is_light`). It takes no longer to apply, and gives each
-# lane a longer run of consecutive ids.
+# The limit after a Fire that needed few writes for each job (`Fired.is_light`). This many such jobs take no longer to
+# apply, and their executions get longer runs of consecutive ids, which are cheaper to store.
 LIGHT_FIRE_LIMIT = 5_000
-# Firing pauses once every worker group has this many executions to lease. More would only enlarge LMDB's working set.
+# Firing pauses once every worker group has this many executions to lease. More would not keep the workers any busier,
+# and would only enlarge LMDB's working set.
 READY_ENOUGH = 8_192
-# The same bound for a queue with several lanes. The scheduler chooses only among ready executions, and a job that is
-# due later may be the one that it should serve next.
+# The same bound for a queue with several lanes. It is far higher, because priorities and fairness apply only among
+# ready executions: a job that has not fired cannot overtake the backlog of another lane.
 READY_ENOUGH_SHARED = 1_000_000
-# The wait after a Fire that fired nothing. The replicated clock is then behind this node's, and advances with each
-# entry.
+# The wait after a Fire that fired nothing. That happens when a row is due by this node's clock but not yet by the
+# replicated clock, which advances with each entry.
 CLOCK_BEHIND_WAIT_S = 0.01
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
@@ -55,10 +56,12 @@ class FireLoop:
         self._was_light = False
         # The monotonic time before which no ordinary Fire is proposed.
         self._not_before_s = 0.0
-        # The shards' owners as last seen, and below, the shards among them that this node owns.
+        # The owner of each shard, as last seen.
         self._owners: tuple[int, ...] = ()
+        # The shards that this node owns.
         self._shards: list[int] = []
-        # The earliest due time in those shards, as of the applied index below. The index -1 forces a new read.
+        # The earliest due time in those shards, as of the applied index `_read_at_index`. The index -1 forces a new
+        # read.
         self._next_due_ms: int | None = None
         self._read_at_index = -1
         self._ahead = FireAhead(machine=machine, clock=clock)

@@ -1,8 +1,8 @@
 """Cuts the latency of a single job that is due at once, by proposing a Fire and a Lease right after its create.
 
-The three commands then share one log entry, so the job starts after one quorum round trip instead of three. A wrong
-guess only costs two commands that find nothing, and the fire and lease loops still start the job. It runs on the core
-thread.
+The three commands then share one log entry, so the job starts after one quorum round trip instead of three. If the job
+is not created or not due after all, the two extra commands are wasted but harmless, and the fire and lease loops start
+the job when it is due. It runs on the core thread.
 """
 
 from raftsched.dispatch.lease_loop import LeaseLoop
@@ -13,7 +13,11 @@ from raftsched.store import keys
 
 
 class HeadStart:
-    """Gives one job at a time a head start. While creates overlap, the batches of the ordinary loops are cheaper."""
+    """Gives one job at a time a head start.
+
+    Further creates get none while its Fire is in flight (`_in_flight`): when creates come that fast, it is cheaper to
+    let the fire and lease loops batch them.
+    """
 
     def __init__(self, machine: MachineViews, submit: Submit, clock: Clock, lease_loop: LeaseLoop) -> None:
         self._machine = machine
@@ -23,7 +27,11 @@ class HeadStart:
         self._in_flight = False
 
     def follow(self, command: command_pb2.Command) -> None:
-        """Proposes the Fire and the Lease if `command` qualifies. Call it right after proposing a caller's command."""
+        """Proposes the Fire and the Lease if `command` qualifies. Call it right after proposing a caller's command.
+
+        It qualifies if it creates one due one-off without upstreams, in a queue with no ready execution, and a worker
+        on this node could take the job.
+        """
         create = command.create_jobs
         if self._in_flight or len(create.jobs) != 1:
             return

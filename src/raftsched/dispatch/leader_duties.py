@@ -1,8 +1,11 @@
 """Proposes the commands that only the leader proposes.
 
-They are LeaderStarted after an election, Tick when a session or another deadline expires, and AssignShards. This module
-also drives the loops for cron ticks, retention and the sweep. A deposed leader may propose the same commands, which the
-state machine tolerates. It runs on the core thread.
+* LeaderStarted, after an election, gives workers a grace period to reconnect before their sessions may expire.
+* Tick processes the sessions and other deadlines that have expired. It is unrelated to the ticks of schedules.
+* AssignShards distributes the shards of the due index among the nodes.
+
+This module also drives the loops for cron ticks, retention and the sweep. A deposed leader may propose the same
+commands, which the state machine tolerates. It runs on the core thread.
 """
 
 import logging
@@ -25,8 +28,8 @@ TICK_LIMIT = 1_000
 TICK_RETRY_S = 0.02
 # LeaderStarted is rejected if too many commands are waiting. It is then proposed again after this time.
 ANNOUNCE_AGAIN_S = 0.05
-# The shard assignment and the tick tables are reviewed at most every REVIEW_EVERY_S while the node is busy, and at
-# least every REVIEW_AT_LEAST_EVERY_S.
+# The shard assignment and the tick tables are reviewed by the first step that comes REVIEW_EVERY_S after the last
+# review. An idle node asks for a step after REVIEW_AT_LEAST_EVERY_S.
 REVIEW_EVERY_S = 0.5
 REVIEW_AT_LEAST_EVERY_S = 1.0
 NEVER_S = float("-inf")
@@ -59,6 +62,7 @@ class LeaderDuties:
         self._submit = submit
         self._clock = clock
         self._session_grace_ms = session_grace_ms
+        # The term that this node leads, or last led.
         self._term = 0
         # Whether the LeaderStarted of `_term` has been applied.
         self._started = False
@@ -66,14 +70,16 @@ class LeaderDuties:
         self._announce_at_s: float | None = None
         # Whether a Tick is in flight. That command expires deadlines; it is unrelated to the cron ticks of `_ticks`.
         self._tick_in_flight = False
+        # The monotonic time before which no further Tick is proposed.
         self._tick_not_before_s = 0.0
         self._ticks = TickLoop(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
         self._reclaim = ReclaimLoop(machine=machine, submit=submit, clock=clock, settings=retention)
         self._sweep = SweepLoop(machine=machine, submit=submit, clock=clock)
         # Whether an AssignShards is in flight.
         self._assigning = False
+        # When the shards and tick tables were last reviewed. NEVER_S makes the next step review them.
         self._reviewed_s = NEVER_S
-        # The earliest deadline, as of the applied index below.
+        # The earliest deadline, as of the applied index `_read_at_index`.
         self._deadline_ms: int | None = None
         self._read_at_index = -1
 
@@ -102,7 +108,8 @@ class LeaderDuties:
     def step(self, live_nodes: Mapping[int, int]) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
-        `live_nodes` has the capacity of the workers at each node that the leader is in contact with.
+        `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
+        take.
         """
         now_s = self._clock.monotonic()
         if not self._started:

@@ -18,26 +18,29 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Leased, Result
 from raftsched.store.id_columns import pack_ids
 
-# The most executions in one Lease. A larger batch is no faster, and makes the loss of a worker cost more.
+# The most executions in one Lease. A larger batch is no faster, and more executions would have to run again if its
+# worker died.
 LEASE_LIMIT = 2_000
 # The most payload bytes in one Lease, since a lease reaches the worker as a single message.
 PAYLOAD_BYTES_LIMIT = 16 << 20
-# A stream's unused credit counts only up to this number, because no other worker can run what one worker hoards.
+# A stream's unused credit counts only up to this number. Executions that wait inside one worker cannot be run by other,
+# idle workers.
 MAX_FREE_CREDIT = 10_000
 # The wait after a Lease that got nothing although executions were ready, because another node was faster.
 EMPTY_WAIT_S = 0.005
-# The wait after another node's Lease took the execution that a rate limit had just admitted. It doubles each time, up
-# to the maximum.
+# The wait after a Lease came back empty, because another node took the execution that a rate limit had just admitted.
+# It doubles with each such Lease, up to REFILL_WAIT_MAX_S.
 REFILL_WAIT_S = 0.025
 REFILL_WAIT_MAX_S = 0.4
-# The node whose command made executions ready gets this head start on leasing them. If all nodes asked at once, every
-# Lease but one would be a wasted log entry.
+# The node whose command made executions ready asks for them at once, and the other nodes wait this long. If all nodes
+# asked at once, every Lease but one would be a wasted log entry.
 OTHERS_FIRST_S = 0.02
 # The other nodes do not wait if at least this many executions are ready.
 ENOUGH_FOR_ALL = 1_000
 # The most streams for which one step proposes a Lease in a worker group, and the most that one step reviews.
 STREAMS_AT_ONCE = 200
-# How often each stream is reviewed: its handlers are compared with the state, which other nodes' commands also change.
+# How often each stream is *reviewed*: its worker groups are updated from its session's handlers in the replicated
+# state. Commands from other nodes can change those handlers.
 REVIEW_EVERY_S = 1.0
 
 # Delivers a granted lease to its stream. It is called on the core thread.
@@ -46,7 +49,7 @@ OnLeased = Callable[[Leased], None]
 
 @dataclass(slots=True)
 class _Stream:
-    """The lease loop's record of one worker stream.
+    """The lease loop's record of one worker stream. Only `LeaseLoop` changes it.
 
     Invariant: `promised` is the number of executions granted to the stream so far, plus `asked`.
     """
@@ -54,8 +57,9 @@ class _Stream:
     session: int
     queues: tuple[str, ...]
     on_leased: OnLeased
-    # The handlers from the worker's Hello that the state may not have yet, and whether NameHandlers is in flight.
+    # The handlers from the worker's Hello, its first message, until the replicated state is known to have them.
     unnamed: frozenset[str]
+    # Whether the NameHandlers command that registers those handlers is in flight.
     is_naming: bool = False
     # The stream's group in each of its queues. Empty while its handlers are being registered, and after it closes.
     worker_groups: list["_WorkerGroup"] = field(default_factory=list)
@@ -67,7 +71,8 @@ class _Stream:
     asked: int = 0
     # The round-robin cursor over `queues`: the index of the queue that the next Lease names first.
     first_queue: int = 0
-    # By queue: when a rate limit was to refill, as of the last Lease. It shows afterwards whether another node won.
+    # By queue: when a rate limit was next to refill, as of the proposal of the last Lease. If that Lease comes back
+    # empty and the time has changed, another node took the execution.
     refills_ms: dict[str, int | None] = field(default_factory=dict)
     # The monotonic time before which no Lease is proposed, after one that came back empty.
     not_before_s: float = 0.0
@@ -97,8 +102,8 @@ class _WorkerGroup:
     available: dict[int, _Stream] = field(default_factory=dict)
     # The executions that the Leases in flight ask for. A Lease that names several queues counts in full for each.
     asked: int = 0
-    # The monotonic time from which this node asks for the leasable executions; see OTHERS_FIRST_S. None if none was
-    # seen.
+    # The monotonic time from which this node asks for the group's ready executions; see OTHERS_FIRST_S. None while no
+    # execution is known to be leasable.
     ask_from_s: float | None = None
     # While the group waits only for a rate limit: the earliest time of the next Lease, and the current backoff.
     refill_not_before_s: float = 0.0
@@ -129,6 +134,8 @@ class LeaseLoop:
         self._unreviewed: deque[int] = deque()
         # The sum of the streams' capacities. It is this node's weight when the leader assigns shards.
         self.capacity = 0
+        # When the latest review began. `_reviewed_level` is the cluster's level at that time; a change of level starts
+        # a new review.
         self._reviewed_s = clock.monotonic()
         self._reviewed_level = machine.level
 
@@ -183,9 +190,9 @@ class LeaseLoop:
             self._update_availability(stream_id, stream)
 
     def applied(self, *, own: bool) -> None:
-        """Call it after each applied entry.
+        """Notes which worker groups now have executions to lease. Call it after each applied entry.
 
-        `own` is True if this node's commands may have made executions ready in it.
+        `own` is True if this node's commands in the entry may have made executions ready; see OTHERS_FIRST_S.
         """
         now_s = self._clock.monotonic()
         for queue in self._awake_queues():
@@ -207,7 +214,8 @@ class LeaseLoop:
         waits_s = [0.0] if self._unreviewed else []
         for queue in self._awake_queues():
             worker_groups = list(self._worker_groups[queue].values())
-            # Groups may have handlers in common. This count keeps them from all asking for the same execution.
+            # Several groups may have a handler in common. Counting the executions that no Lease in flight is likely to
+            # get keeps them from all asking for the same execution.
             unclaimed = ready[queue] - sum(map(self._claimed, worker_groups))
             for worker_group in worker_groups:
                 if worker_group.available and unclaimed > 0:
@@ -219,7 +227,8 @@ class LeaseLoop:
     def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
         """Returns a function that proposes a Lease of one execution, or None if no stream could take it."""
         if self._machine.has_suspects():
-            # A session may be reserved for a suspect, even one of another queue, and must then get no other work.
+            # A session may be waiting to become empty, so that a suspect of any of its queues can run there alone. It
+            # must then get no other work, and only `step` checks for that.
             return None
         for worker_group in self._worker_groups.get(queue, {}).values():
             if worker_group.available and worker_group.handlers.takes(handler, namespace):
@@ -286,7 +295,8 @@ class LeaseLoop:
         def on_result(_result: Result) -> None:
             if self._streams.get(stream_id) is stream:
                 self._place(stream_id, stream)
-            # The flag is cleared after `_place`, so that a failed command is retried only by the next review.
+            # While the flag is set, the `_place` above cannot propose NameHandlers again. A failed command is thus
+            # retried only by the next review, and not in a tight loop.
             stream.is_naming = False
 
         if not stream.is_naming:
@@ -313,7 +323,8 @@ class LeaseLoop:
         if leasable:
             wait_s = (worker_group.ask_from_s or 0.0) - now_s
         elif (refill_ms := machine.refill_ms(worker_group.queue, worker_group.handlers)) is not None:
-            # The executions stay throttled until a Lease finds the rate limit refilled, so one is asked for on trust.
+            # The executions wait for a rate limit, and count as leasable only after a Lease has found that it has
+            # refilled. A Lease is therefore proposed at the time of the refill, although nothing seems leasable.
             wait_s, leasable = self._refill_wait_s(worker_group, refill_ms), 1
         else:
             return
@@ -334,7 +345,7 @@ class LeaseLoop:
             waits_s.append(0.0)
 
     def _admitted(self, worker_group: _WorkerGroup, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
-        """Yields the available streams whose sessions may lease now, under the rules for suspects."""
+        """Yields the available streams whose sessions may lease now, given that suspects must run in isolation."""
         for stream_id, stream in worker_group.available.items():
             from_ms = self._machine.leasable_from_ms(stream.session, worker_group.queue)
             if from_ms and (wait_s := self._refill_wait_s(worker_group, from_ms)) > 0:
@@ -414,14 +425,18 @@ class LeaseLoop:
                 self._machine.refill_ms(worker_group.queue, worker_group.handlers),
             )
             if refill_ms is not None and asked_ms in (None, refill_ms):
-                # No other node took the execution. This node's clock is ahead of the replicated clock, which decides.
+                # No other node took the execution. The rate limit has refilled by this node's clock, but not yet by the
+                # replicated clock, so wait for the difference.
                 worker_group.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
             worker_group.refill_wait_s = min(2 * worker_group.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
             worker_group.refill_not_before_s = now_s + worker_group.refill_wait_s
 
     def release_undelivered(self, leased: Leased) -> None:
-        """Releases a lease that reached no worker. If the command is lost, the worker's next heartbeat releases it."""
+        """Releases a lease that reached no worker.
+
+        If the command is lost, the lease is released later, because the worker's heartbeats do not list it.
+        """
         block = command_pb2.LeasedBlock(token=leased.token, executions=pack_ids(leased.executions))
         release = command_pb2.Release(blocks=[block])
         self._submit(command_pb2.Command(release=release), len(leased.executions), _ignore)

@@ -1,7 +1,9 @@
 """Flow control for leases: limits the payload bytes in flight to a worker to what its bandwidth can carry.
 
-A batch that takes longer than the grant timeout is revoked before it arrives, and heartbeat responses queue behind it.
-The worker sends receipts for batches, from which the bandwidth is estimated. It runs on the core thread.
+Without the limit, a large batch of leased executions could be revoked while it is still in transit, because a lease
+that the worker's heartbeats do not list within the *grant timeout* is released. Heartbeat responses would also queue
+behind it. On request, the worker sends a *receipt* when a batch has arrived, and the bandwidth is estimated from these.
+It runs on the core thread.
 """
 
 from collections import deque
@@ -11,11 +13,12 @@ from raftsched.state.results import Leased
 from raftsched.state.rules.dependencies import upstreams
 
 SMALLEST_ALLOWANCE_BYTES = 32 * 1024
-# This is below the smallest allowance, so a stream whose allowance is used up always has a receipt coming.
+# A receipt is requested once this many bytes were sent since the last request. That is below the smallest allowance
+# (the most bytes in flight), so a stream whose allowance is used up always has a receipt coming.
 RECEIPT_EVERY_BYTES = SMALLEST_ALLOWANCE_BYTES // 2
 # All bytes in flight should arrive within this fraction of the heartbeat interval.
 _BUDGET_FRACTION = 0.3
-# One receipt raises the allowance to at most this multiple of the bytes that it confirms.
+# One receipt raises the allowance to at most this multiple of the bytes that were in flight once its batch was sent.
 _GROWTH = 4
 
 
@@ -36,8 +39,10 @@ class LeasePace:
     """
 
     def __init__(self, heartbeat_interval_s: float) -> None:
+        # The time within which all bytes in flight should arrive.
         self._budget_s = heartbeat_interval_s * _BUDGET_FRACTION
-        # The most bytes that may be in flight. Each receipt adjusts it, and only a late one lowers it.
+        # The most bytes that may be in flight. Each receipt adjusts it, and only a receipt that took longer than
+        # `_budget_s` lowers it.
         self._allowance_bytes = SMALLEST_ALLOWANCE_BYTES
         # The running totals of bytes sent, and of bytes that receipts have confirmed.
         self._sent_bytes = 0

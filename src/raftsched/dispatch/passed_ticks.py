@@ -25,9 +25,9 @@ REMEMBERED = 100_000
 
 @dataclass(frozen=True, slots=True)
 class Jump:
-    """The tick table continues with the ticks after `after_ms`.
+    """Where a tick table continues after an outage: with the first tick after `after_ms`.
 
-    It omits `omitted` ticks, up to and including that time.
+    The `omitted` ticks between the table's end and that tick are counted, but not stored.
     """
 
     after_ms: int
@@ -56,14 +56,18 @@ class PassedTicks:
         self._counts: dict[int, _Count] = {}
         # The schedules for which `jump` has needed a count since `begin_step` last cleared this set.
         self._asked: set[int] = set()
-        # The number of candidate times examined in this step, which the tick loop charges to its budget.
+        # The cost of this step so far: the number of times that were examined as possible ticks. The tick loop ends a
+        # step that has cost too much.
         self.candidates = 0
-        # By schedule id: the time up to which it has been counted. The ticks still missing up to then are all
-        # replicated.
+        # By schedule id: the time up to which its ticks have been counted. At most CATCH_UP_MAX ticks up to then are
+        # still missing from its table, so they are all replicated without another count.
         self._few_until_ms: dict[int, int] = {}
 
     def begin_step(self, *, has_asked_for_all: bool = True) -> None:
-        """Drops the counts that the last step did not ask for, unless it ended before reaching all schedules."""
+        """Begins a step of the tick loop, and drops the counts that `jump` has not needed since the last such drop.
+
+        Pass `has_asked_for_all=False` if the last step ended before it reached all schedules. Nothing is dropped then.
+        """
         if has_asked_for_all:
             self._counts = {number: count for number, count in self._counts.items() if number in self._asked}
             self._asked = set()
@@ -113,6 +117,7 @@ def _count_some(count: _Count) -> bool:
         count.counted += 1
         count.newest_ms.append(tick_s * SECOND_MS)
         if count.search.candidates_to_last_tick >= looks_end:
-            # Exclusions can make ticks so sparse that the search for a few of them uses up the slice's budget.
+            # A schedule may exclude most of the times that its cron expression matches. Finding a few ticks can then
+            # cost as much as a whole slice, so the slice ends early.
             return False
     return evaluated < SLICE

@@ -14,8 +14,8 @@ from raftsched.state.results import Rejected, Result
 
 # Each waiter keeps a serialized command, so this bounds memory. Further commands fail with TooManyRequests.
 MAX_PENDING = 20_000
-# Longer than an entry takes under load, and shorter than an election. A command that was lost on its way to the leader
-# is thus retried before users notice.
+# This is longer than a command takes to commit under load, so retries are rare. It is shorter than an election, so a
+# command that was lost on its way to the leader is retried before users notice.
 REPROPOSE_AFTER_S = 1.0
 
 OnResult = Callable[[Result], None]
@@ -42,7 +42,7 @@ class PendingTable:
     """The pending commands, by request number. It is used only on the core thread.
 
     Requests are numbered from `first_request`. A restarted node must choose it far from every number that it used
-    before.
+    before, or it could take the result of an old command for that of a new one.
 
     Invariants: each waiter's callback is called exactly once, and each waiter has at least one item in `_alarms`.
     """
@@ -54,6 +54,7 @@ class PendingTable:
         self._propose = propose
         # How many proposals the replica has accepted, including retries.
         self.proposals = 0
+        # The commands that await their result, by request number.
         self._waiters: dict[int, _Waiter] = {}
         # A min-heap of (time, request), with the earlier of each waiter's retry and deadline. The items of finished
         # waiters are dropped when they reach the top.

@@ -15,7 +15,7 @@ OnResult = Callable[[Result], None]
 
 
 class MachineViews(Protocol):
-    """The parts of state.machine.Machine that the loops read, and which documents them.
+    """The parts of state.machine.Machine that the loops read. That class documents each of them.
 
     Values are as of `applied_index`.
     """
@@ -36,7 +36,7 @@ class MachineViews(Protocol):
 
     @property
     def has_full_lane(self) -> bool:
-        """Whether any lane has at least `lanes.FULL` ready executions."""
+        """Whether any lane has a large backlog: at least FULL ready executions (state/scheduler/lanes.py)."""
 
     def take_filled_queues(self) -> Collection[str]:
         """Returns the queues that became non-empty since the last call."""
@@ -63,7 +63,10 @@ class MachineViews(Protocol):
 
 
 class Submit(Protocol):
-    """Proposes a command of `ops` operations from the core thread, and calls `on_result` once on that thread."""
+    """Proposes a command from the core thread, and calls `on_result` once on that thread.
+
+    `ops` is the command's size in operations, by which commands are batched into log entries.
+    """
 
     def __call__(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0

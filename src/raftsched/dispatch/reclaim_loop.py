@@ -21,9 +21,9 @@ LIMIT = 1_000
 # The pauses between two steps of a pass, after a step that removed rows and after one that did not.
 REMOVING_WAIT_S = 0.05
 SCANNING_WAIT_S = 0.25
-# Each step that removes more than this halves the pause, down to LEAST_WAIT_S. Ten thousand one-offs a second with
-# their request ids are twenty thousand rows, which would fill the disk if removal fell behind. The threshold is only
-# half a step, because a pass also scans rows that it keeps.
+# Each step that removes more rows than this halves the pause, down to LEAST_WAIT_S, so that removal keeps up and the
+# disk does not fill: ten thousand one-offs a second leave twenty thousand rows, counting their request ids. The
+# threshold is half of LIMIT, because a step also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
 # The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
@@ -53,8 +53,9 @@ class ReclaimLoop:
         self._in_flight = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
-        # The current pause after a step that removed rows, and below, the current pause between passes.
+        # The current pause after a step that removed rows.
         self._removing_wait_s = REMOVING_WAIT_S
+        # The current pause between two passes.
         self._pass_wait_s = PASS_WAIT_S
         self._removed_in_pass = 0
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.

@@ -1,7 +1,8 @@
 """Assigns the shards of the due index to nodes, in proportion to their workers' credit.
 
-The owner of a shard fires its due jobs, and its workers get the first chance to lease them. The leader
-(leader_duties.py) recomputes the assignment regularly, and moves as few shards as possible.
+A worker's *credit* is the number of executions that it asks for. The owner of a shard fires its due jobs, and its
+workers get the first chance to lease them. The leader (leader_duties.py) recomputes the assignment regularly, and moves
+as few shards as possible.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,10 +35,10 @@ def assign_shards(owners: Sequence[int], credits_by_node: Mapping[int, int]) -> 
 def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mapping[int, int]) -> bool:
     """Whether the assignment `wanted` differs enough from `owners` to be proposed.
 
-    It does if an owner is dead or is to lose all its shards, or if an eighth of the shards would move. Credits change
-    constantly, and following every change would cost more than the better balance gains.
+    It does if an owner is dead or is to lose all its shards, or if at least an eighth of all shards would move. Credits
+    change constantly, and following every change would cost more than the better balance gains.
     """
-    # Such an owner is dead or draining, so its shards would not be fired.
+    # An owner that is to lose all its shards is dead, draining or without workers, so its shards must move at once.
     if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):
         return True
     moved = sum(1 for old, new in zip(owners, wanted, strict=True) if old != new)

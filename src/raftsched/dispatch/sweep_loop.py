@@ -19,7 +19,8 @@ LIMIT = 4_000
 SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
-# The pause after a sweep is at least LEAST_PAUSE_S, and about twenty times as long as its fruitless steps took.
+# A step that removes nothing is *fruitless*. The pause after a sweep is about twenty times as long as its fruitless
+# steps took, and at least LEAST_PAUSE_S.
 LEAST_PAUSE_S = 10.0
 PAUSE_PER_FRUITLESS_STEP_S = 20 * SCANNING_WAIT_S
 # One step that removes something offsets this many fruitless steps.
@@ -43,8 +44,9 @@ class SweepLoop:
         self._in_flight = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = clock.monotonic() + LEAST_PAUSE_S
-        # The current sweep's fruitless steps, less those that were offset, and below, the rows that it has removed.
+        # The current sweep's fruitless steps, less FRUITLESS_STEPS_PER_REMOVAL for each step that removed something.
         self._fruitless_steps = 0
+        # The rows that the current sweep has removed.
         self._removed = 0
 
     def step(self, now_s: float) -> float | None:

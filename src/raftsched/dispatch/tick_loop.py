@@ -24,18 +24,22 @@ logger = logging.getLogger(__name__)
 
 # The most schedules with a command in flight. Evaluating one usually takes a few milliseconds of the core thread.
 AT_ONCE = 8
-# One evaluation can take 100 ms if exclusions combine with a calendar that moves ticks. A step therefore ends once it
-# has examined this many candidate times, because the leader sends no heartbeats during a step.
+# A *candidate* is a time that a cron expression matches, before exclusions and calendars are applied. If those reject
+# most candidates, evaluating one schedule can take 100 ms. The leader sends no Raft heartbeats during a step, so a step
+# ends once it has examined this many.
 CANDIDATES_PER_STEP = 10_000
-# The most schedules that one step reads, which takes about 5 ms; a hundred thousand may run out together. It is far
-# more than AT_ONCE, because some must wait until their passed ticks are counted (passed_ticks.py).
+# The most schedules that one step reads, which takes about 5 ms; a hundred thousand tables may run out together. It is
+# far more than AT_ONCE, because a step must be able to skip schedules whose ticks from an outage are still being
+# counted (passed_ticks.py).
 SCHEDULES_PER_STEP = 500
-# Only ticks at least this far in the future are replaced, so that the jobs waiting for them can be found in time.
+# Only ticks at least this far in the future are replaced. A scan must then find the jobs that wait for a replaced tick,
+# and give them the new one, before the old one is due.
 REPLACE_MARGIN_MS = 60_000
-# The margin grows with these worst cases: the jobs scanned per millisecond, and the time to replace one table.
+# The margin grows by 1 ms for every JOBS_PER_MS jobs that this scan must read, and by REPLACE_EACH_MS for each outdated
+# table. Both are worst cases.
 JOBS_PER_MS = 20
 REPLACE_EACH_MS = 50
-# The time after which a search that found no tick is resumed.
+# A search for a schedule's next tick gives up after a bounded number of candidates. It is resumed after this time.
 SEARCH_AGAIN_S = 60.0
 FORGET_SEARCH_AFTER_S = 3_600.0
 
@@ -109,10 +113,12 @@ class TickLoop:
             self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
         self._candidates = 0
-        # Old searches are dropped: if their schedules were still in use, they would have been retried long ago.
+        # A saved search that has been due for a retry this long belongs to a schedule that is no longer in use, and is
+        # dropped.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
-        # The limits are raised by the number of saved searches, since those schedules may be skipped.
+        # A schedule with a saved search may be skipped until its retry. The limits are raised by their number, so that
+        # they cannot crowd out the other schedules.
         for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_PER_STEP + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):
@@ -140,7 +146,7 @@ class TickLoop:
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
         rules = tick_rules(schedule, version, self._zones)
         before = meta_rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
-        # A clock rewind may leave a table empty.
+        # A clock rewind may leave a table empty. Its ticks then start at the time to which the clock was set back.
         after_ms = need.last_tick_ms or self._machine.rewind.to_ms
         is_outdated = before != need.rules
         if is_outdated:

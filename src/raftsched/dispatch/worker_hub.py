@@ -20,8 +20,9 @@ from raftsched.v1 import worker_pb2
 
 execution_log = logging.getLogger("raftsched.execution")
 
-# A question first goes over the *carrier*, the stream that delivered the lease, where it cannot overtake the lease.
-# After this fraction of the timeout it also goes over the session's other streams, since the carrier may be dead.
+# A question first goes only over the *carrier*, the stream that delivered the lease. On another stream it could arrive
+# before the lease itself. After this fraction of the timeout it also goes over the session's other streams, since the
+# carrier may be dead.
 CARRIER_ONLY_FRACTION = 0.25
 # A question that has no response is forgotten after this many newer ones.
 MAX_OPEN_QUESTIONS = 20_000
@@ -48,7 +49,10 @@ class ConnectedStream(Protocol):
 
 
 class WorkerHub:
-    """Finds the streams of a session, sends cancel questions over them, and waits for the responses."""
+    """Finds the streams of a session, sends cancel questions over them, and waits for the responses.
+
+    Each stream adds and removes itself. All fields change on the event loop.
+    """
 
     def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
         """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""

@@ -32,8 +32,9 @@ MAX_HELD_TOKENS = 100_000
 # The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
 FAILED_AT_ONCE = 1_000
-# The most blocks of similar failures in one command. Each block rewrites its lease's row, whereas failures that are
-# listed singly rewrite it once together.
+# The most *blocks* in one Fail command: groups of failures with the same lease, error class and retry settings.
+# Applying a block rewrites its lease's row, so with more blocks it is cheaper to list the failures singly, which
+# rewrites each lease once.
 MAX_FAILED_BLOCKS = 50
 # The most result bytes in one message, because they may all go into a single log entry.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
@@ -152,7 +153,10 @@ def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.C
 
 
 def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
-    """Returns a Fail with similar failures grouped into blocks, or None if they are unusual or invalid."""
+    """Returns a Fail with similar failures grouped into blocks, or None if they must be listed singly.
+
+    That is so if they form too many blocks, repeat an execution, or include a snooze or an invalid value.
+    """
     kinds: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
     for one in failures:
         kind = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
@@ -289,9 +293,10 @@ def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, i
 
 
 def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_ms: int) -> command_pb2.Command:
-    """Returns the command that renews `session`, with the tokens of the leases that it has.
+    """Returns the command that renews `session`. Raises ProtocolViolation.
 
-    Raises ProtocolViolation.
+    It lists the tokens of the leases that the worker has. Any other lease of the session is released once it is older
+    than `grant_timeout_ms`.
     """
     if len(heartbeat.held_tokens) > MAX_HELD_TOKENS:
         raise ProtocolViolation(f"more than {MAX_HELD_TOKENS} values", field="heartbeat.held_tokens")
@@ -310,9 +315,9 @@ def _blocks(leases: Iterable[worker_pb2.LeasedExecutions]) -> list[command_pb2.L
 
 
 def _checked_items(leases: Sequence[worker_pb2.LeasedExecutions], field: str) -> int:
-    """Returns the number of executions in all blocks.
+    """Returns the number of executions in all `leases`. Raises ProtocolViolation if it exceeds MAX_ITEMS.
 
-    The number of blocks is bounded too, since empty ones also cost.
+    The number of leases has the same bound, since even an empty one takes time to process.
     """
     _check_items(len(leases), field)
     return _check_items(sum(len(lease.execution_ids) for lease in leases), field)

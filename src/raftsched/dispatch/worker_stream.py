@@ -41,18 +41,20 @@ execution_log = logging.getLogger("raftsched.execution")
 # The most commands of one stream that may wait for the quorum. At this number the stream is not read any further, so
 # TCP slows the worker down.
 MAX_IN_FLIGHT = 256
-# A stream that sends more than this is broken or hostile: 4,000 messages of one execution each already fill a core.
+# A stream that sends more than this is broken or hostile: handling 4,000 messages a second, of one execution each,
+# already takes a whole CPU core.
 MAX_MESSAGES_PER_S = 4_000
-# A stream with more than MAX_UNREAD unsent messages gets no new credit. If none of them has been written for
-# UNREAD_TIMEOUT_S, the worker is not reading, and the stream ends.
+# While a stream has more than MAX_UNREAD unsent messages, the worker's requests for more executions (its *credit*) are
+# deferred. If no message has been written for UNREAD_TIMEOUT_S as well, the worker is not reading, and the stream ends.
 MAX_UNREAD = 256
 UNREAD_TIMEOUT_S = 10.0
 SUBMIT_TIMEOUT_S = 5.0
-# A Release that failed with a retryable error is proposed again after this time. Each stream has a bounded number of
-# such retries waiting.
+# A Release, the command that makes leased executions ready again, is proposed again after this time if it failed with a
+# retryable error. At most MAX_RELEASED_AGAIN such retries wait for each stream.
 RELEASE_AGAIN_AFTER_S = 0.5
 MAX_RELEASED_AGAIN = 256
-# An execution that a worker has dropped for a cancel is released after this time, in case the cancel itself is lost.
+# To cancel a leased execution, a node first asks the worker to drop it, and then proposes the cancel. The dropped
+# execution is released after this time, so that it does not stay leased if that proposal is lost.
 RELEASE_DROPPED_AFTER_S = 5.0
 # How many of its latest lease tokens a stream remembers, for `has_carried`.
 REMEMBERED_TOKENS = 256
@@ -123,7 +125,8 @@ class WorkerStream:
     def __init__(self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, *, draining: bool = False) -> None:
         # The worker's session, or 0 until `hello` has succeeded.
         self.session = 0
-        # The queue needs no bound of its own: the worker's credit bounds the leases, and its messages the responses.
+        # The queue needs no bound of its own: the worker gets only as many leases as it has asked for, and only as many
+        # responses as it has sent messages.
         self.send_queue: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
         self._id = next(_stream_ids)
         self._core = core
@@ -145,11 +148,14 @@ class WorkerStream:
         self._deferred_credit = 0
         # The number of Release commands that wait to be retried.
         self._releasing_again = 0
-        # The start of the current one-second window of MAX_MESSAGES_PER_S, and below, the messages received in it.
+        # The start of the current one-second window of MAX_MESSAGES_PER_S. `_window_messages` counts the messages
+        # received in it.
         self._window_began_s = 0.0
         self._window_messages = 0
+        # The tokens of the latest leases that were sent on this stream.
         self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
-        # The flow control of payloads, used on the core thread. None for a worker that sends no receipts.
+        # Limits the payload bytes in flight to the worker; used on the core thread. None for a worker that sends no
+        # *receipts*, the messages that confirm the arrival of a lease.
         self._pace: LeasePace | None = None
         self._now_s = asyncio.get_running_loop().time
         self._failure_log = FailureLog()
@@ -208,9 +214,10 @@ class WorkerStream:
         return True
 
     def _may_join(self, session: int, queues: Sequence[str]) -> bool:
-        """Whether the grant covers the session's namespace and queues.
+        """Whether this stream's grant covers the namespace and the queues of an existing session.
 
-        Any such token may join, so tokens can be rotated.
+        The grant need not be the one that opened the session, so a worker keeps its session when its access token is
+        rotated.
         """
         if (grant := self._grant) is None:
             return True
@@ -218,7 +225,7 @@ class WorkerStream:
         if (row := machine.sessions.get(session)) is None:
             return False
         has_namespace = grant.namespace in ("", machine.handlers_of(session).namespace)
-        # The access guard has already checked the queues that the Hello names.
+        # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
         return has_namespace and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
@@ -374,7 +381,8 @@ class WorkerStream:
             if waiting or self._refusal is not None:
                 return
             if confirm.retry:
-                # The worker will resend the whole message, including the stale results.
+                # The worker will resend the whole message. The Confirm of that retry will list the results that are
+                # stale, meaning that their lease had ended.
                 confirm.ClearField("stale_execution_ids")
             if watched and not confirm.retry:
                 self._confirm_with_dead_letters(confirm, watched)
@@ -399,7 +407,8 @@ class WorkerStream:
     def _release(self, command: command_pb2.Command, ops: int) -> None:
         """Proposes a Release, and retries it until it is applied, even after the stream has ended.
 
-        The worker gets no response, and assumes that the release has arrived once a later heartbeat is confirmed.
+        The worker cannot retry it: it gets no response, and assumes that the release has arrived once a later heartbeat
+        is confirmed.
         """
 
         def again() -> None:
@@ -438,7 +447,8 @@ class WorkerStream:
                 self.send(worker_pb2.ServerMessage(renewed=renewed))
             elif isinstance(result, Renewed):
                 self._hub.session_ended(self.session, "the session has expired")
-            # After any other result no Renewed is sent. The worker then retries, or stops its handlers in time.
+            # After any other result, such as a timeout, the worker gets no response. It sends another heartbeat, or
+            # stops its handlers before its session can expire.
 
         self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
 
