@@ -159,8 +159,8 @@ class CoreGate:
     ) -> Sequence[RaftschedError | None]:
         """Returns for each command the error that refuses it because the disks are nearly full, or None.
 
-        Only commands that add work are refused. A retry of an already accepted request passes, since it needs no more
-        space.
+        Only commands that add work, such as creating or triggering jobs, are refused. A retry of an already accepted
+        request passes, since it needs no more space.
         """
         refusal = self._core.refusal_of_work()
         adding = [refusal is not None and adds_work(command) for command in commands]
@@ -178,10 +178,10 @@ class CoreGate:
             ]
 
     def _advance_response_index(self, results: Sequence[Result]) -> None:
-        """Advances `response_index` past these results, and adds that index to the errors among them.
+        """Advances `response_index` past these results, and adds that index to the metadata of the errors among them.
 
-        A caller that is rejected because of someone else's write, such as a name that is taken, can then see that write
-        in its next read.
+        A caller may be rejected because of someone else's write, such as a name that is taken. If it passes the index
+        as `min_index` in its next read, it sees that write on any node.
         """
         self._response_index = max(self._response_index, self._core.machine.applied_index)
         for result in results:
@@ -262,8 +262,9 @@ class CoreGate:
         return index
 
     async def wait_for_index(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
-        """Like `wait_readable`, but without the wait for the first catch-up: a non-linearizable read may see an empty
-        state.
+        """Like `wait_readable`, but without the wait for the first catch-up.
+
+        On a node with a new disk, a non-linearizable read may therefore see an empty state.
         """
         self._refuse_if_unhealthy()
         index = max(options.min_index, self._response_index)
@@ -277,8 +278,9 @@ class CoreGate:
             raise ReadTimeout(
                 min_index=str(options.min_index), committed_index=str(self._core.machine.committed_index)
             ) from None
-        # A retry of a mutation that was already applied through another node gets its response from a read. The index
-        # in that response must cover the state that was read.
+        # Some services recognize a retried mutation by reading the state, and respond without submitting a command.
+        # They return `response_index`, which must then cover the state that they read, since the first attempt may have
+        # gone through another node.
         self._response_index = max(self._response_index, self._core.machine.committed_index)
 
     def _refuse_if_unhealthy(self) -> None:

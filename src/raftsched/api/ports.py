@@ -16,8 +16,9 @@ from raftsched.store.environment import Store, View
 
 T = TypeVar("T")
 
-# A callback that runs on the core thread with a command's result and the state after the command's log entry. A later
-# command of the same entry may already have deleted the rows. Any exception from the callback stops the node.
+# A callback that runs on the core thread with a command's result and the state after the command's log entry. An entry
+# can have several commands, so a later one may already have deleted the rows that this command wrote. Any exception
+# from the callback stops the node.
 ResultReader = Callable[[View, Result], None]
 
 
@@ -43,8 +44,9 @@ class Core(Protocol):
     ) -> Result:
         """Replicates `command`, and returns its result once this node has applied it.
 
+        `ops` is the command's size in operations, such as jobs, which limits how many commands share a log entry.
         `on_applied` runs unless the command was rejected. It sees the new state at once, whereas read transactions see
-        it only after the store's next commit.
+        it only after the core thread's next LMDB commit.
 
         Raises NoQuorum if the command was certainly not applied, OutcomeUnknown if it may have been or may still be,
         and TooManyRequests if the node has too many pending commands.
@@ -69,7 +71,7 @@ class Core(Protocol):
         """A value of raftsched.v1.NodeHealth."""
 
     def refusal_of_work(self) -> RaftschedError | None:
-        """Returns the error with which new work is refused now, or None if work is accepted.
+        """Returns the error with which new work is refused because the nodes' disks are nearly full, or None.
 
         Must be cheap: every write calls it.
         """

@@ -221,8 +221,8 @@ def run_node(config: NodeConfig) -> None:
     # Exempt the imported modules from garbage collection. Traversing them would stop all threads for about 40 ms in
     # each full collection.
     gc.freeze()
-    # A batch allocates thousands of short-lived tuples. At the default threshold of 700, the garbage collector would
-    # traverse them several times.
+    # A batch of jobs allocates thousands of short-lived tuples. At the default threshold of 700 allocations, the
+    # garbage collector would traverse them several times.
     gc.set_threshold(20_000)
     try:
         asyncio.run(Node(config).run())

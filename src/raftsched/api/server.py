@@ -103,8 +103,9 @@ class Service:
 class _GenericHandlersOnly:
     """A proxy for the gRPC server that accepts only generic handlers, which gRPC looks up by method name.
 
-    Generated code also adds each method as a "registered method". The server would then keep a task for every method,
-    and iterate over all of those tasks on each call. That costs as much as all our own work for creating a job.
+    Generated code also adds each method as a "registered method". The server would then keep an asyncio task for every
+    method, and iterate over all of those tasks on each call. That takes as much time as our own code needs to create a
+    job.
     """
 
     def __init__(self, server: grpc.aio.Server) -> None:
