@@ -1,8 +1,9 @@
-"""Authorizes every API call. The interceptor passes calls through the guard, whether they come by gRPC or HTTP.
+"""Authorizes every API call. The gRPC interceptor passes calls through `Guard`, whether they come by gRPC or HTTP.
 
-The guard identifies the caller, checks its role, restricts the request and the response to its namespace and queues,
-and applies its rate limits. The cluster's access mode decides what a failed check does: OPEN skips the checks, OBSERVE
-only records the refusal, and ENFORCE raises it. Open streams are authorized again when grants change or expire.
+`Guard` identifies the caller and finds its grant. It checks the grant's role, restricts the request and the response to
+the grant's namespace and queues, and applies the grant's rate limits. The cluster's access mode decides what a failed
+check does: OPEN skips the checks, OBSERVE only records the refusal, and ENFORCE raises it. Open streams are authorized
+again when grants change or expire.
 """
 
 import asyncio
@@ -85,8 +86,9 @@ class Call:
 
 
 def call_of(context: RpcContext) -> Call | None:
-    """Returns the Call behind a context, or None if the guard skipped the call, as in an open cluster
-    without grants.
+    """Returns the Call behind a context, or None if the call was not authorized at all.
+
+    `Guard` skips authorization when, for example, the access mode is OPEN and no token exists.
     """
     found: object = context
     return found if isinstance(found, Call) else None
@@ -146,15 +148,17 @@ class Guard:
     def identify(self, context: RpcContext) -> Identity:
         """Identifies the caller.
 
-        The HTTP port's token files are valid only on that port, so they come with its contexts.
+        The HTTP port can have a read token and a write token of its own, which are valid only on that port. The context
+        of an HTTP call therefore carries their grants, in `port_tokens`.
         """
         node_grants = {**getattr(context, "port_tokens", {}), **self.node_grants}
         return identify(context, self._core.machine.access, node_grants, self.now_ms)
 
     def mode_for(self, context: RpcContext) -> int:
-        """Returns the access mode for a call.
+        """Returns the access mode for a call: the cluster's mode, unless this node or the context demands ENFORCE.
 
-        An HTTP port with token files always enforces roles, by setting `demands_role`.
+        The HTTP port sets `demands_role` on its contexts if it has tokens of its own, or if it would otherwise be a way
+        around the client certificates that the gRPC port requires.
         """
         is_strict = self.enforces or getattr(context, "demands_role", False)
         return ACCESS_MODE_ENFORCE if is_strict else self._core.machine.access.mode
@@ -186,8 +190,8 @@ class Guard:
     async def admit(self, method: str, context: RpcContext, request: Message | None = None) -> Call:
         """Identifies, authorizes and rate-limits a call, and narrows its request in place to the caller's grant.
 
-        Raises Unauthenticated, PermissionDenied, "not found" errors, TooManyRequests, and the errors of
-        `wait_readable`.
+        Raises Unauthenticated, PermissionDenied, TooManyRequests, and a "not found" error for an id outside the
+        caller's namespace. If the check needs a linearizable read, also raises the errors of `CoreGate.wait_readable`.
         """
         call = await self._identify_call(method, context)
         await self.authorize(call, request)
@@ -208,12 +212,12 @@ class Guard:
         self._was_current |= is_serving
         may_be_stale = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
         if waits and may_be_stale and not required_roles.rule_of(method).reads:
-            # Catch up first. Otherwise a write would be authorized against stale grants, wait for a quorum, and then
-            # succeed.
+            # This node may be cut off or behind, and so may not know that the caller's grant was revoked. A write that
+            # passed the check now could wait until the node has a quorum again, and then succeed. So catch up first.
             await self._gate.wait_readable(_CURRENT, context)
         call = Call(self, method, context)
-        # Connect needs the grant in every access mode, because a worker's session is always restricted to its token's
-        # namespace.
+        # A worker's stream (Connect) needs the grant in every access mode, because the worker gets only executions from
+        # its token's namespace even if roles are not enforced.
         if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == required_roles.CONNECT):
             # The grant may just have been created through another node.
             await self._gate.wait_readable(_CURRENT, context)
@@ -254,7 +258,8 @@ class Guard:
         try:
             yield
         except RaftschedError as error:
-            # When `request_scope.py` disguises a refusal as "not found", the real reason is the error's cause.
+            # `request_scope.py` reports an id from another namespace as "not found", to hide that it exists. The real
+            # reason, PermissionDenied, is then the error's `__cause__`.
             reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
             if reason.code in _REFUSALS:
                 self.refusals.note(call.caller, required_roles.call_name(call.method), str(reason), self.now_ms())

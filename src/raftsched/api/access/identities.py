@@ -61,9 +61,10 @@ def bearer_token(header: str) -> str:
 def identify(
     context: RpcContext, access_state: AccessState, node_grants: Mapping[bytes, Grant], now_ms: Callable[[], int]
 ) -> Identity:
-    """Returns the caller's identity. A token takes precedence over a person, and a person over a certificate.
+    """Returns the caller's identity. A known token takes precedence over the name from a proxy or a certificate.
 
-    `access_state` has the replicated grants, and `node_grants` those from the node's files. Error messages never quote a token.
+    `access_state` has the replicated grants, and `node_grants` those of the tokens in the node's own files. Error
+    messages never quote a token.
     """
     caller = presented_caller(context)
     header = next((str(value) for key, value in context.invocation_metadata() or () if key == AUTHORIZATION_KEY), "")
@@ -92,9 +93,10 @@ def identify(
 
 
 def _grant_of_name(context: RpcContext, access_state: AccessState, kind: int, shown_name: str) -> Grant | None:
-    """Returns the grant of a person or certificate, or None. A person without a grant gets the wildcard grant, if any.
+    """Returns the grant of a person or certificate, or None. A person without a grant gets the grant named "*", if any.
 
-    `shown_name` may have been truncated or sanitized, so it selects a grant only if it equals the authenticated name
+    `shown_name` is the caller's name as the audit trail shows it: truncated, and with unprintable characters replaced.
+    That could turn one caller's name into another's, so it selects a grant only if it equals the authenticated name
     exactly.
     """
     proven = context.auth_context()

@@ -1,7 +1,7 @@
 """Per-caller limits at one node: calls per second (a token bucket) and open streams.
 
-The guard applies these limits, whose values come from the caller's grant. They are counted in memory and not
-replicated.
+`guard.py` applies these limits to each call that it authorizes. Their values come from the caller's grant. They are
+counted in memory and not replicated.
 """
 
 from collections import Counter

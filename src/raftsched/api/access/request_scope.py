@@ -1,13 +1,13 @@
 """Restricts a request to the namespace and the queues of the caller's grant.
 
-The guard calls `confine` before the service sees the request. The check is generic: it traverses any request message,
+`guard.py` calls `confine` before the service sees the request. The check is generic: it traverses any request message,
 and acts on the names of its fields.
 
 | Field | Check |
 |---|---|
 | `namespace` | Must be the caller's namespace. An empty value is set to it. |
 | an id | Must belong to the caller's namespace. Otherwise the caller gets "not found". |
-| a job, id or name, in a call that can run code | The queues of the job and its downstreams must be in the grant. |
+| a job, id or name, in a call that can run jobs | The queues of the job and its downstreams must be in the grant. |
 
 The check fails closed: if a request type has a field that looks like an id and `kind_of_id_field` does not know that
 field, every such request fails.
@@ -59,8 +59,8 @@ _UNCHECKED_IDS = re.compile(
     r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
     r"|Job\.(last_execution_id|workflow_id|earlier_ids)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
 )
-# These message fields are checked even when unset. A missing filter matches all namespaces, and an update without a job
-# can reset the job's queue to the default.
+# These message fields are checked even when unset. A missing filter would match all namespaces. An update with `queue`
+# in its mask but no `job` message would move the job to the default queue, which the grant may not include.
 _CHECKED_IF_UNSET = ("filter", "job")
 # These reads may refer to a job that has been deleted.
 _HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
@@ -94,9 +94,10 @@ def _needs_check(descriptor: Any) -> bool:
 
 
 async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
-    """Checks a request against the caller's grant, and narrows it in place to the grant's namespace and queue.
+    """Checks a request against the caller's grant, and narrows it in place to the grant's namespace and queues.
 
-    Raises PermissionDenied, a "not found" error for an id outside the namespace, and the errors of `wait_readable`.
+    Raises PermissionDenied, a "not found" error for an id outside the namespace, and the errors of
+    `CoreGate.wait_readable` if a linearizable read fails.
     """
     checker = _RequestCheck(grant, rule, request)
     if not (grant.namespace or checker.checks_queues or checker.prunes or hasattr(request, "action")):
@@ -127,7 +128,8 @@ async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, contex
 def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
     """Raises PermissionDenied unless the grant includes the queues of these jobs and of all their downstream jobs.
 
-    A downstream job in another namespace is exempt: whoever created that dependency had a role in both namespaces.
+    Running a job can start its downstream jobs too. A downstream job in another namespace is exempt: whoever created
+    that dependency had a role in both namespaces.
     """
     for profile in resource_kinds.with_downstreams(view, jobs):
         if grant.namespace in ("", profile.namespace):
@@ -158,8 +160,9 @@ class _RequestCheck:
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Maps each referenced resource, as (kind, id or name), to whether the call can cause its jobs to run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
-        # The field path of each upstream id, for error messages. From a create, JOB_NOT_FOUND without a field would
-        # mean that the job was created and has since been removed.
+        # The field path of each upstream id, which is added to a JOB_NOT_FOUND error about that id. A create that fails
+        # with JOB_NOT_FOUND and no field path means something else: that the request is a retry, and that the job which
+        # it created has been removed since.
         self._upstream_fields: dict[int, str] = {}
 
     def visit(self, message: Any, inherited: str = DEFAULT_NAME, path: str = "") -> None:
@@ -209,8 +212,9 @@ class _RequestCheck:
         """
         side = "executions" if action.kind in ON_EXECUTIONS else "jobs"
         if action.WhichOneof("filter") not in (None, side):
-            # The filter is of the wrong kind, which the service will reject. Setting the other member of the oneof
-            # would silently erase it.
+            # The action has a job filter where its kind needs an execution filter, or the reverse, and the service will
+            # reject it. Both filters are in one protobuf oneof, so adding the right one here would silently erase the
+            # wrong one, and hide the mistake.
             return
         wanted = getattr(action, side)
         wanted.SetInParent()
@@ -219,7 +223,8 @@ class _RequestCheck:
             return
         if not wanted.queue and len(queues) > 1:
             raise PermissionDenied(f"{self._grant.name} may run code only on some queues; give one in the filter.")
-        # Add no queue to a filter that is empty by mistake, so that the service still rejects that filter.
+        # The service rejects a filter without conditions unless `action.all` is set. Adding a queue to such a filter
+        # would make it pass, and the action would affect that whole queue.
         given = {field.name for field, _ in wanted.ListFields()} - {"namespace", "unresolved", "search_steps"}
         if action.all or given:
             wanted.queue = wanted.queue or queues[0]
@@ -270,8 +275,9 @@ class _RequestCheck:
 
     def _check_namespaces(self, view: View, kind: Kind, key: Any, namespaces: Sequence[str]) -> None:
         if not namespaces and kind.not_found is not None:
-            # Ids are never reused, so an id that was issued and is now missing is safe to pass, as in a retried delete.
-            # An id that has not been issued yet could come to belong to any namespace.
+            # The resource does not exist. Ids are never reused, so an id that was issued earlier can never refer to
+            # another namespace's resource. It may pass to the service, as a retried delete needs. An id that has not
+            # been issued yet could belong to any namespace by the time the call runs, so it is refused.
             if not (self._allows_deleted and key <= kind.newest(view)):
                 raise self._with_field(kind.not_found(key), key)
         elif self._namespace and set(namespaces) - {self._namespace}:
@@ -285,7 +291,11 @@ class _RequestCheck:
         return error
 
     def _check_prunes(self, view: View) -> None:
-        """Raises PermissionDenied if the application owns limits, which only an admin of all namespaces may prune."""
+        """Raises PermissionDenied if the ApplyRequest could prune a concurrency or rate limit.
+
+        A prune removes resources that earlier requests with the same `application` name have declared. Limits apply to
+        the whole cluster, so only an admin of all namespaces may prune an application that has declared any.
+        """
         owner = f"{self._request.namespace or DEFAULT_NAME}/{self._request.application}"
         owned = (get_declaration(view, key) for key in owned_keys(view, owner))
         if any(one is not None and one.kind == apply_pb2.RESOURCE_KIND_LIMIT for one in owned):

@@ -1,6 +1,6 @@
 """The role that each API method requires. A method that is not listed here requires an admin of all namespaces.
 
-The guard looks up a call's `Rule` with `rule_of`, and checks it with `check_role`.
+`guard.py` looks up a call's `Rule` with `rule_of`, and checks it with `check_role`.
 """
 
 from dataclasses import dataclass
@@ -131,7 +131,7 @@ def rule_of(method: str, request: Any = None) -> Rule:
     if request is None:
         return _RULES.get(method, _ADMINISTER)
     if name == "TriggerJob" and _brings_payload(request):
-        # A shell worker runs the payload as a command, so supplying one is as powerful as defining a job.
+        # A worker that runs shell commands executes the payload, so supplying one is as powerful as defining a job.
         return _DEFINE
     if name == "CreateBulkAction":
         return bulk_rule(request.action.kind)

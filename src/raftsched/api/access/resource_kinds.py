@@ -31,7 +31,8 @@ class Kind:
     # Builds the error for an id that is missing or hidden from the caller. None for resources that are referred to by
     # name, since the request states their namespace.
     not_found: Callable[[int], errors.RaftschedError] | None = None
-    # Returns the highest id issued so far. Set only for the kinds that callers can delete.
+    # Returns the highest id issued so far, which distinguishes a deleted resource from one that never existed. Set only
+    # for the kinds that callers can delete.
     newest: Callable[[View], int] = lambda _view: 0
     # Returns the resource's jobs, so that the queues of their downstream jobs can be checked too.
     jobs: Callable[[View, Any], Iterable[int]] = lambda _view, _key: ()
@@ -50,7 +51,8 @@ def with_downstreams(view: View, jobs: Iterable[int]) -> list[Profile]:
         found |= newest
         flags = view.get_many(table, [keys.edges_of(keys.pack_id(job)) for job in newest])
         edges = (edge for flag, _ in flags for edge, _ in with_prefix(view, table, flag[: keys.ID_BYTES]))
-        # An upstream's flag row, which says that the job has edges, looks like an edge to job 0.
+        # The table `edges` has a row for each (upstream, downstream) pair. Each upstream also has a flag row with the
+        # downstream id 0, which is not a job.
         newest = {keys.unpack_id(edge[keys.ID_BYTES :]) for edge in edges} - found - {0}
     return _job_profiles(view, found)
 
@@ -61,7 +63,10 @@ def _job_of_execution(view: View, execution: int) -> list[int]:
 
 
 def _execution_profiles(view: View, execution: int) -> list[Profile]:
-    """Returns the profiles of an execution and of its job. A retry uses the former, and a replay the latter."""
+    """Returns the profiles of an execution and of its job, which can differ if the job was updated after it fired.
+
+    Both need a check: a retry runs with the execution's settings, and the replay of a dead letter with the job's.
+    """
     row = ExecutionReader(view).get(keys.pack_id(execution))
     if row is None:
         return []
@@ -127,6 +132,7 @@ BACKFILL = Kind(_backfill_profiles, lambda backfill: errors.BackfillNotFound(id=
 BULK_ACTION = Kind(_bulk_action_profiles, lambda action: errors.BulkActionNotFound(id=str(action)))
 JOB_NAME = Kind(_job_name_profiles)
 WORKFLOW_NAME = Kind(lambda view, name: _job_profiles(view, _steps_by_name(view, name)), jobs=_steps_by_name)
-# A workflow that an apply defines. The apply may leave it unchanged, so its downstream jobs are checked only after
-# planning.
+# Like WORKFLOW_NAME, for a workflow that an Apply or EnsureWorkflow request lists, but without `jobs`. The request may
+# leave the workflow unchanged, and then cannot start its downstream jobs. Their queues are therefore checked later,
+# once `api/apply/` has determined what changes.
 DEFINED_WORKFLOW = Kind(WORKFLOW_NAME.profiles)

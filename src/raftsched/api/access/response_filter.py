@@ -1,6 +1,6 @@
 """Removes other namespaces' data from the response to a caller whose grant covers only one namespace.
 
-The guard calls this after `request_scope.py` has checked the request.
+`guard.py` calls this after `request_scope.py` has checked the request.
 """
 
 from collections.abc import Awaitable, Callable
@@ -23,7 +23,8 @@ _NODE_STATUS_FIELDS = {
     *("replicated_clock", "version", "nodes", "shard_owners", "health", "cluster_id", "time_zone_database"),
     *("level", "highest_level", "level_held_back_by", "waits_for"),
 }
-# An explanation may suggest these CLI commands. They need a role in all namespaces, so the suggestion is removed.
+# An explanation from `raftsched why` may suggest these CLI commands. They need a role in all namespaces, so the
+# suggestion is removed.
 _CLUSTER_WIDE_COMMANDS = ("queue", "limit", "schedule load")
 
 
@@ -38,8 +39,9 @@ async def call_and_filter(
     try:
         response = await behaviour(request, context)
     except UnknownName:
-        # For a list call, return an empty page. The error would let the caller distinguish the names that other
-        # namespaces use from the names that nobody uses.
+        # UnknownName means that the filter names a namespace, queue or handler that nobody in the cluster uses. A name
+        # that only another namespace uses gives an empty page instead. Return an empty page in both cases, so that the
+        # caller cannot discover other namespaces' names.
         if not hasattr(request, "page_token"):
             raise
         return _empty_response(request)
@@ -81,7 +83,10 @@ def _drop_other_namespaces(response: Any, namespace: str) -> None:
 
 
 def _redact_shared_records(view: View, response: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:
-    """Strips the subject and arguments from audit records that span several namespaces: they may be another team's."""
+    """Reduces each audit record that spans several namespaces to its id, time, caller and action.
+
+    The other fields, such as the job's name and the call's arguments, may belong to another namespace.
+    """
     for record in response.records:
         if record.namespace != namespace and is_shared_with(view, record.id, namespace):
             kept = {field: getattr(record, field) for field in ("id", "time", "caller", "action")}

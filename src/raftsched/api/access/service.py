@@ -49,8 +49,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         await self._submit(command_pb2.Command(put_grant=put), request, put.grant.name, context)
         stored = self._gate.core.machine.access.by_name.get(put.grant.name)
         if stored is None or stored.token_sha256 != put.token_sha256:
-            # This is a retry of a request that was already applied, so the token generated above was not stored. Return
-            # no token.
+            # This is a retry of a request that was already applied. The stored grant has the hash of the first
+            # request's token, so the token generated above would not work. Return no token.
             stored, token = put, ""
         return access_pb2.CreateGrantResponse(grant=stored.grant, token=token, index=self._gate.response_index)
 
@@ -136,7 +136,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     ) -> None:
         """Submits an access change under a request id, which is generated if the request has none.
 
-        The id prevents a delayed duplicate of the command from restoring a revoked grant or an earlier mode.
+        The node proposes a command again if its result is late. The state machine ignores a second command with the
+        same id, which could otherwise restore a grant that was revoked, or a mode that was changed, in the meantime.
         """
         request.request_id = key_of(request)
         identity = once(request, "access", name)
@@ -189,10 +190,10 @@ def _check_name(name: str, field: str) -> None:
 
 
 def _keep_within(grant: Grant, own: Grant) -> None:
-    """Keeps a grant that a namespace admin creates within `own`, the admin's own grant.
+    """Restricts a grant that a namespace's admin creates, so that it gives no more than `own`, that admin's grant.
 
-    Caps the new grant's limits and expiry in place. Raises PermissionDenied for a queue or a kind of grant that the
-    admin may not give.
+    Caps the new grant's rate limits and expiry in place. Raises PermissionDenied unless the new grant is for a token,
+    and names only queues that `own` includes.
     """
     if grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise PermissionDenied("Only an admin of all namespaces may give a role to a person or a certificate.")
