@@ -1,4 +1,7 @@
-"""Validates the alert rules and channels that AlertService receives, and redacts channels for display."""
+"""Validates the alert rules and channels that AlertService receives, and redacts channels for display.
+
+A rule says when an alert is raised. A channel is the webhook URL or e-mail address that alerts are sent to.
+"""
 
 from yarl import URL
 

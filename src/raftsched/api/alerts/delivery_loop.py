@@ -35,7 +35,8 @@ MESSAGES_PER_BATCH = 50
 # The limit on concurrent channels. It applies to webhooks and to e-mail separately, because a mail server may take
 # minutes to respond.
 MAX_CONCURRENT_CHANNELS = 100
-# The minimum interval between scans of the delivery queue. Each scan forces a commit of the store.
+# The minimum interval between scans of the delivery queue. Each scan makes the core thread commit its pending writes to
+# LMDB, so that the scan can read them.
 SCAN_INTERVAL_S = 0.2
 ERROR_BACKOFF_S = 1.0
 _LONGEST_WAIT_S = 60.0
@@ -81,8 +82,9 @@ class DeliveryLoop:
         """Starts a task for each idle channel with due messages. Returns the seconds until the next retry, or None."""
         busy = dict(self._busy)
         try:
-            # The read barrier makes every recorded attempt visible, and keeps a deposed leader from sending on stale
-            # state.
+            # Use a linearizable read. The scan then sees every recorded attempt, and does not send a delivered message
+            # again. The read also fails on a deposed leader, which would otherwise send the same messages as the new
+            # leader.
             await self._core.committed(await self._core.read_barrier())
             batches, outdated, wait_s = await asyncio.to_thread(self._scan_queue, busy, self._wall_ms())
         except RaftschedError as error:

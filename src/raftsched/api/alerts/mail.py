@@ -1,6 +1,7 @@
 """Sends one alert e-mail over SMTP, with the timeouts of RFC 5321, and classifies the server's reply.
 
-`sender.py` builds the e-mail and calls `SmtpSession.send`.
+`sender.py` builds the e-mail and calls `SmtpSession.send`. A *channel* is one destination of alerts, here an e-mail
+address.
 """
 
 import asyncio
@@ -18,8 +19,8 @@ from raftsched.node.alerts.settings import SmtpSettings
 from raftsched.raft.peer_connection import split_address
 
 CONNECT_S = 15.0
-# The timeouts of RFC 5321, 4.5.3.2. The wait after the message body is the longest, because giving up there would
-# deliver a duplicate.
+# The timeouts of RFC 5321, 4.5.3.2. The wait after the message body is the longest. The server may have accepted the
+# message by then, so giving up and retrying could deliver it twice.
 REPLY_S = 300.0
 DATA_REPLY_S = 600.0
 # The limit for a whole SMTP session, in case a server never finishes a reply.
@@ -121,8 +122,8 @@ class SmtpSession:
 def _outcome_of(error: Exception) -> Outcome:
     """Classifies an SMTP failure.
 
-    A permanent (5xx) reply to the message body rejects only that message. Any other error reply would hit every
-    message, so it applies to the whole channel.
+    A permanent (5xx) reply to the message body rejects only that message. An error reply at any other stage, such as
+    the login or the recipient, would be the same for every message, so it applies to the whole channel.
     """
     reply: bytes | str
     if isinstance(error, smtplib.SMTPRecipientsRefused):

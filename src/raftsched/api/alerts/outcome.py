@@ -1,7 +1,7 @@
-"""The outcome of one attempt to deliver an alert message.
+"""The outcome of one attempt to deliver an alert message to its channel, a webhook URL or an e-mail address.
 
-`sender.py` and `mail.py` produce an Outcome. The delivery loop derives from it whether to retry the message and whether
-to back off or stop the channel.
+`sender.py` and `mail.py` produce an Outcome. `delivery_loop.py` derives from it whether to retry the message, and
+whether to delay or stop all deliveries to the channel.
 """
 
 from enum import Enum, auto

@@ -1,6 +1,7 @@
 """Makes one attempt to send an alert message, as a signed webhook (standardwebhooks.com) or as an e-mail.
 
-The delivery loop calls `Sender.send`, and decides from the returned Outcome whether to retry.
+The message's *channel* has the webhook URL or the e-mail address. `delivery_loop.py` calls `Sender.send`, and decides
+from the returned Outcome whether to retry.
 """
 
 import asyncio
@@ -32,7 +33,8 @@ from raftsched.version import VERSION
 TIMEOUT_S = 15.0
 _PROSE_FIELDS = ("message", "next_step")
 _LONGEST_RETRY_AFTER_MS = DAY_MS
-# The statuses that make the whole channel back off. Standard Webhooks includes the gateway errors among them.
+# The HTTP statuses that delay all messages to the channel, not only the one that failed. The Standard Webhooks
+# specification counts the gateway errors as signs of overload too.
 _NOT_NOW = (
     *http_responses.RETRYABLE_STATUSES,
     HTTPStatus.BAD_GATEWAY,
@@ -44,8 +46,8 @@ _NOT_NOW = (
 class Sender:
     """Sends alert messages.
 
-    Each address is checked again against this node's settings, which may be stricter than those of the node that
-    accepted the channel.
+    A node's `[alerts]` settings restrict the addresses that channels may use. Each address is checked again before
+    sending, because this node's settings may be stricter than those of the node that accepted the channel.
     """
 
     def __init__(self, settings: AlertSettings, cluster_id: str) -> None:

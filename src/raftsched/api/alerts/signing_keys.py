@@ -1,6 +1,7 @@
-"""Loads the key that signs a channel's webhooks, from the channel itself or from a file on this node.
+"""Loads the key that signs the webhooks of an alert channel (a URL that alerts are sent to).
 
-The key is loaded when a channel is validated, and again for every delivery. Error messages never quote the key.
+The key is either the channel's `secret`, or in the file on this node that its `secret_file` names. It is loaded when a
+channel is validated, and again for every delivery. Error messages never quote the key.
 """
 
 import base64
@@ -31,7 +32,8 @@ def signing_key(channel: AlertChannel, settings: AlertSettings) -> bytes:
     if channel.secret:
         raise _wrong_file("and channel.secret exclude each other; give one")
     text = _read(channel.secret_file, settings)
-    # A file must have the webhook prefix, so that a caller cannot sign with other secrets in the same directory.
+    # The file's content must start with "whsec_", so that a caller cannot sign with other secrets in the same
+    # directory.
     if text.startswith(_PREFIX) and (key := _key_in(text)):
         return key
     raise _wrong_file(f"names a file that must hold {_FORM}")
