@@ -1,4 +1,4 @@
-"""Compares a requested job with the stored job of the same name, and builds the update that makes them equal.
+"""Compares a job in an Apply request with the stored job of the same name, and builds the update that makes them equal.
 
 Times need special care. A stored job has only absolute times, so it does not show that the request said "in 10
 minutes", or when its interval was asked to start. The name's declaration, the record that apply keeps for each name,
@@ -61,8 +61,9 @@ def asks_for_another_run(
 ) -> bool:
     """Whether the request asks for a one-off job that has already fired to run again.
 
-    It does if the job is now recurring, or names a future time that differs from the last request's. `before` has the
-    last request's times. `stored` is None if retention has removed the fired job.
+    It does if the requested job is recurring, or has a future `run_at` that differs from both the previous request's
+    and the stored job's. `before` has the previous request's times. `stored` is None if retention has removed the fired
+    job.
     """
     run_ms = job.run_at.ToMilliseconds()
     is_known = before == asked_times(job) or (stored is not None and stored.row.scheduled_for_ms == run_ms)
@@ -70,7 +71,7 @@ def asks_for_another_run(
 
 
 def missed_ticks(stored: Iterable[JobRecord], now_ms: int) -> list[apply_pb2.FieldDifference]:
-    """Returns a warning for the plan if a schedule change would drop ticks that paused jobs have missed.
+    """Returns the warning to show if a schedule change would drop ticks that the paused jobs in `stored` have missed.
 
     Without the change, those jobs would catch up on the ticks when they are resumed. Returns [] if no such tick exists.
     """
@@ -139,8 +140,8 @@ class Comparison:
         if job.HasField("run_at"):
             new.run_at.CopyFrom(job.run_at)
         elif depends and stored.schedule is not None:
-            # The message was built without upstreams, so it shows a recurring dependent job as a one-off at its next
-            # tick. Undo that.
+            # `new` was built with the requested schedule, and a dependent job has none. If the stored job is recurring,
+            # `new` therefore looks like a one-off that runs at the stored job's next tick. Undo that.
             new.ClearField("run_at")
             new.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
         elif self._moves:
@@ -154,9 +155,9 @@ class Comparison:
         return found
 
     def ends_schedule(self, ctx: PlanContext) -> bool:
-        """Whether the job gets a new schedule that has already ended.
+        """Whether the job gets a new schedule that has no tick left before its end time.
 
-        An update cannot do that, so the job is replaced.
+        UpdateJob rejects such a schedule, so the planner replaces the job by a new one instead.
         """
         if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ctx.allows_ended_schedules):
             return False
@@ -180,7 +181,9 @@ class Comparison:
             error.field = error.field.removeprefix("job.")
             raise
         if update and update.changes_payload and self._stored.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW:
-            # The state machine checks this too, but by then other resources of the request would already have changed.
+            # Unfinished executions keep the old payload, so each needs a copy, and an update that needs too many copies
+            # is rejected. The state machine checks this too, but by then other resources of the request would already
+            # have changed.
             check_payloads_kept(stored.id, self._count_payload_users(ctx))
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
 
@@ -227,13 +230,16 @@ class Comparison:
     def _moves_interval(self, *, is_as_before: bool) -> bool:
         """Whether the ticks of an interval move, given that its length is unchanged.
 
-        If the request has no start, sets one, so that an update of other fields keeps the phase. `is_as_before` says
-        that the previous request asked for the same start.
+        If the requested job has no start, this sets it to the stored next tick, so that an update of other fields does
+        not shift the ticks. The exception is a job that is still waiting for a later start, which the request has now
+        dropped: its first tick comes one interval from now. `is_as_before` says that the previous request asked for the
+        same start.
         """
         interval, row = self.job.interval, self._stored.row
         every_ms, tick_ms = interval.every.ToMilliseconds(), row.scheduled_for_ms
-        # The first tick is more than one interval away, so the previous request asked for a later start. Allow for
-        # jitter: a negative offset may already have fired a tick that is still in the future.
+        # If the next tick is more than one interval away, the job is still waiting for a start that an earlier request
+        # gave. The jitter is added because a job can fire up to that long before its tick, and its next tick is then
+        # further away too.
         begins_later = not is_as_before and tick_ms > self._now_ms + every_ms + self._stored.profile.jitter_ms
         if not interval.HasField("start"):
             interval.start.FromMilliseconds(self._now_ms + every_ms if begins_later else tick_ms)

@@ -1,7 +1,7 @@
-"""Describes the differences between two versions of a resource, as (field, before, after) texts.
+"""Describes how two versions of a job, workflow, calendar or limit differ, as (field, before, after) texts.
 
-The planners put these into the results of an apply, where users read them. Long values are truncated around the first
-character that differs.
+`raftsched apply` shows these to the user, to say what it changes. Long values are truncated around the first character
+that differs.
 """
 
 import json
@@ -37,7 +37,10 @@ def of_messages(before: Message, after: Message) -> list[FieldDifference]:
 
 
 def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[FieldDifference]:
-    """Compares two sets. `before` lists the removed members and `after` the added ones; the rest are only counted."""
+    """Compares two sets. The result's `before` text lists the removed members, and its `after` text the added ones.
+
+    Members of both sets are only counted.
+    """
     old, new = set(before), set(after)
     kept = [f"({len(old & new):,} unchanged)"] if old & new else []
     removed, added = (", ".join(sorted(members) + kept) for members in (old - new, new - old))

@@ -1,8 +1,8 @@
-"""Plans one job of an apply: create it, leave it unchanged, update it in place, or replace it by a successor.
+"""Plans one job of an Apply request: create it, leave it unchanged, update it in place, or replace it by a new job.
 
 A job is replaced when an update cannot express the change: its dependencies change, its new schedule has already ended,
 or it has downstream jobs and switches between one-off and recurring. A one-off that has fired is replaced only if the
-request asks for another run.
+request asks for another run, by giving a recurring schedule or a new time in the future.
 """
 
 from collections.abc import Mapping, Sequence
@@ -74,8 +74,10 @@ def _is_retired(stored: JobRecord, ctx: PlanContext) -> bool:
 
 
 def reserves_name(stored: JobRecord, ctx: PlanContext) -> bool:
-    """Whether the job will still reserve its name after the earlier stages of this request, so no other job can take
-    it.
+    """Whether the job keeps this request from giving its name to another job.
+
+    A job releases its name once it is retired, cancelled or completed, or is a one-off whose execution has finished. A
+    job that this request prunes, or that an earlier plan of it replaces, counts as retired.
     """
     if stored.id in ctx.pruned or stored.id in ctx.replaced or _is_retired(stored, ctx):
         return False
@@ -103,8 +105,8 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
     plan.result.differences.extend(one for one in compared.differences if one.field not in old)
     plan.result.differences.extend(differences.between(old, new))
     plan.result.differences.extend(missed_ticks([stored], ctx.now_ms) if compared.changes_schedule else ())
-    # An interrupted apply may have left the job suppressed, so that its upstreams cannot start it. Any Ensure command
-    # that keeps the job lifts the suppression.
+    # An interrupted apply may have left the job suppressed, so that only upstream successes start it. Submitting this
+    # plan's command lifts the suppression, so it must be submitted even if nothing else changes.
     plan.writes |= retirement_flags.flag_of(ctx.view, keys.pack_id(stored.id)) == retirement_flags.SUPPRESSED
     if old != new or _changes_kind(stored, job, ctx) or compared.ends_schedule(ctx):
         plan.create(_create_command(compared.job, ctx), apply_pb2.ENSURE_OUTCOME_REPLACED)
@@ -117,8 +119,9 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
 
 
 def _lost_backfill(stored: JobRecord, ctx: PlanContext) -> list[apply_pb2.FieldDifference]:
-    """Returns a warning for the plan if the job has a running backfill, which is cancelled when it becomes
-    a one-off.
+    """Returns the warning to show if a recurring job that becomes a one-off has a running backfill, and otherwise [].
+
+    The change cancels that backfill.
     """
     backfill = running_backfill(ctx.view, stored.id)
     return [differences.difference("backfill", str(backfill.id), "cancelled")] if backfill else []
@@ -127,7 +130,8 @@ def _lost_backfill(stored: JobRecord, ctx: PlanContext) -> list[apply_pb2.FieldD
 def _changes_kind(stored: JobRecord, job: job_pb2.Job, ctx: PlanContext) -> bool:
     """Whether a job that has downstream jobs switches between one-off and recurring.
 
-    Raises JobStateForbids if one of those downstream jobs is still live and is not listed in this request.
+    Raises JobStateForbids if one of those downstream jobs has not ended (see `reserves_name`), and is not listed in
+    this request.
     """
     if recurs(job) == (stored.schedule is not None):
         return False

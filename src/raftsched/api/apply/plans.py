@@ -1,7 +1,9 @@
-"""The plan for one resource of an apply (`Plan`), and the inputs that all plans of a request share (`PlanContext`).
+"""The plan for one resource of an Apply request (`Plan`), and the inputs that all its plans share (`PlanContext`).
 
-A plan has the result that the caller sees, and the Ensure command that brings that result about. The command also
-stores the resource's *declaration*: the record that maps its name to its jobs, and names the application that owns it.
+A resource is a named job, workflow, calendar or limit. Its plan has the result that the caller sees, and the `Ensure`
+command that brings that result about. The command also stores the resource's *declaration*: the record that maps its
+name to its jobs, and names its owner. The owner is an *application*, a name that the request gives to its set of
+resources. Pruning removes the resources that the application owns but no longer lists.
 """
 
 from collections import Counter
@@ -24,7 +26,8 @@ from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100
-# A plan's count of lost dead letters considers only this many of the namespace's newest dead letters.
+# A plan warns of the dead letters that can no longer be replayed after the change. To count them, it reads only this
+# many of the namespace's newest dead letters.
 _DEAD_LETTERS_MAX = 10_000
 
 
@@ -92,7 +95,8 @@ class PlanContext:
     def dead_letters_lost(self, namespace: str, jobs: range) -> int:
         """Counts the dead letters that can no longer be replayed once these jobs are retired.
 
-        Retirement does not cancel a one-off that has fired, so that job's dead letter is not counted.
+        Retirement ends by cancelling the job, and a cancelled job's dead letters cannot be replayed. A one-off that has
+        fired is not cancelled, so its dead letter is not counted.
         """
         if jobs and namespace not in self._dead_letters:
             self._dead_letters[namespace] = dead_letters_by_job(self.view, namespace, _DEAD_LETTERS_MAX)
@@ -149,8 +153,8 @@ class Plan:
         self.change = self.command.ensure
         self.declared = self.change.declaration
         self.writes = False
-        # Whether the change needs the ids of jobs that earlier stages create. If so, it is planned again after those
-        # stages.
+        # Whether the change needs the ids of upstream jobs that this request has yet to create. If so, it is planned
+        # again once they exist.
         self.is_draft = False
 
     def adopt(self, first: int, count: int) -> None:
@@ -166,15 +170,17 @@ class Plan:
         self.result.id = first
 
     def times_before(self, position: int) -> command_pb2.AskedTimes | None:
-        """Returns the times that the previous request gave for the job at `position` (0 for a standalone
-        job), or None.
+        """Returns the run, start and end times as the previous request gave them, or None if they are not known.
+
+        `position` is the job's index among the steps of a workflow, or 0 for a standalone job.
         """
         return self.declared.times[position] if position < len(self.declared.times) else None
 
     def keep_times(self, times: list[command_pb2.AskedTimes]) -> None:
-        """Stores the requested times in the declaration.
+        """Stores the requested times in the declaration, for the next request to compare with.
 
-        This forces a write only if they changed and some time is set.
+        If they differ from the stored ones, this sets `writes`, unless neither the old nor the new entries contain any
+        time.
         """
         if times != list(self.declared.times):
             self.writes |= any(one.ByteSize() for one in (*times, *self.declared.times))
@@ -188,10 +194,10 @@ class Plan:
         self.result.outcome, self.result.id = outcome, 0
 
     def finish(self, ctx: PlanContext) -> "Plan":
-        """Completes the plan: sets the owner, adds warnings, and adds a guard and an audit record to the command.
+        """Sets the plan's owner and warnings, and adds a precondition and an audit record to its command.
 
-        The guard makes the state machine reject the command if the resource has changed since it was planned. Raises
-        OwnedByOther.
+        The precondition (the field `guard`) makes the state machine reject the command if the resource has changed
+        since it was planned. Raises OwnedByOther if another application owns the resource and `take_over` is not set.
         """
         declared, result = self.declared, self.result
         if ctx.owner and ctx.owner != declared.owner:

@@ -1,7 +1,8 @@
-"""Splits an apply request into its resources, and plans each of them.
+"""Splits an Apply request into its resources (named jobs, workflows, calendars and limits), and plans each of them.
 
 `rollout.py` calls `plan_all`. Calendars, limits and prunes are planned here, jobs in `jobs.py`, and workflows in
-`workflows.py`. A prune removes a resource that the request's application owns but no longer lists.
+`workflows.py`. A *prune* removes a resource that an earlier request with the same `application` name listed, and that
+this request omits.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -43,7 +44,10 @@ Name = tuple[apply_pb2.ResourceKind, str, str]
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One resource of a request, with the function that plans it. It is planned again after each write conflict."""
+    """One resource of a request, with the function that plans it.
+
+    It is planned again whenever another caller changes it between the planning and the command.
+    """
 
     # The resource's field path in the request, such as "jobs[3]". Empty for a resource that is to be pruned.
     path: str
@@ -87,7 +91,8 @@ class Resource:
     def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
         """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.
 
-        The names of the resource's jobs then continue to refer to their current jobs in later plans.
+        The planner may have noted in `ctx.planned` that the resource's job names will refer to new jobs. This removes
+        those notes, so that later plans resolve upstream names to the jobs that exist.
         """
         plan.drop()
         nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()

@@ -1,7 +1,9 @@
-"""Executes one apply request: plans all resources first, then submits one command per change, in small batches.
+"""Executes one Apply request: plans all resources first, then submits one command per change, in small batches.
 
-An apply is not atomic. It uses optimistic concurrency: the state machine rejects a change whose resource was modified
-after planning, and the rollout then plans that resource again.
+A resource is a named job, workflow, calendar or limit. The changes are ordered in *stages* (see `stages.py`), so that,
+for example, a calendar is stored before the jobs that use it. An apply is not atomic. It uses optimistic concurrency:
+the state machine rejects a change whose resource was modified after planning, and the rollout then plans that resource
+again.
 """
 
 import asyncio
@@ -29,8 +31,8 @@ Step = tuple[Resource, Plan]
 # A batch is closed once it reaches this many jobs or bytes. A single change is never split.
 _BATCH_JOBS = 50
 _BATCH_BYTES = 1024 * 1024
-# How often a change may conflict with other callers before the apply fails. In each round, at least one caller
-# succeeds.
+# How often a change may conflict with other callers before the apply fails. Each conflict means that another caller's
+# change succeeded, so competing callers cannot all keep failing.
 _ROUNDS = 100
 
 
@@ -66,8 +68,9 @@ class Rollout:
         await self._suppress_downstreams(steps, downstreams)
         has_put_calendars = is_contended = False
         for batch in _batches(steps):
-            # A plan's first ticks record the versions of their calendars, which are known only after the calendars are
-            # stored. Jobs that use calendars must therefore be planned again.
+            # The command that creates a cron job includes its first ticks, and the versions of the calendars that they
+            # were computed from. A changed calendar gets its version only when it is stored, so jobs that use calendars
+            # must be planned again after that.
             is_stale = is_contended or (has_put_calendars and any(one.uses_calendars for one, _ in batch))
             is_stale |= any(plan.is_draft for _, plan in batch)
             has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
@@ -89,10 +92,10 @@ class Rollout:
         return steps, [keys.unpack_id(job_key) for job_key, _ in ctx.view.get_many(ctx.view.tables.waits, job_keys)]
 
     async def _suppress_downstreams(self, steps: list[Step], downstreams: list[int]) -> None:
-        """Suppresses the dependent jobs that this request will retire, so that their upstreams cannot start them.
+        """Suppresses the dependent jobs that this request will retire, so that only upstream successes can start them.
 
-        Otherwise, retiring an upstream first could satisfy a downstream job's rule, and start that job just before its
-        own retirement.
+        A downstream job treats a retired upstream as skipped, which can satisfy a dependency rule such as ALL_DONE.
+        Without suppression, retiring the upstream first could start the downstream job just before its own retirement.
         """
         if downstreams:
             await self._raise_if_refused(steps)
@@ -101,7 +104,7 @@ class Rollout:
             await self._gate.submit(command_pb2.Command(suppress_jobs=suppress), self._context)
 
     async def _raise_if_refused(self, steps: list[Step]) -> None:
-        """Raises the gate's error if any step needs a higher cluster level, or adds work while the disks are full."""
+        """Raises an error if any step needs a higher cluster level, or adds work while the disks are full."""
         for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):
             if refusal is not None:
                 raise refusal

@@ -1,6 +1,7 @@
 """ApplyService: creates or updates jobs, workflows, calendars and limits by name.
 
-Each Ensure call is converted to an Apply of a single resource. `rollout.py` plans and executes the request.
+Apply takes a list of such resources. EnsureJob, EnsureWorkflow, EnsureCalendar and EnsureLimit each take one, and are
+converted to an Apply. `rollout.py` compares the request with the stored state (*plans* it), and makes the changes.
 """
 
 import asyncio

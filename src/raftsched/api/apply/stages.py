@@ -1,8 +1,11 @@
-"""Orders the changes of an apply request, by giving each resource a stage number.
+"""Orders the changes of an Apply request, by giving each resource a stage number.
 
-The rollout completes one stage before it starts the next. The order is: calendars, limits, prunes that free a name,
-independent jobs, workflows, dependent jobs, and the remaining prunes. The constants are far apart because several of
-these groups need more than one stage.
+`rollout.py` completes one stage before it starts the next. The order is: calendars, limits, prunes that free a job name
+which the request reuses, independent jobs, workflows, dependent jobs, and the remaining prunes. A *prune* removes a
+resource that the request no longer lists. The constants are far apart because several of these groups need more than
+one stage.
+
+A *successor* is the job that took over the name of a replaced job, its *predecessor*.
 """
 
 from collections.abc import Iterator, Sequence, Set
@@ -19,8 +22,8 @@ from raftsched.v1 import apply_pb2, job_pb2
 
 # Calendars come first, because jobs refer to them.
 CALENDARS, LIMITS = range(2)
-# FREEING is the stage of prunes that free a name for a later stage. If the successors of those resources are pruned
-# too, they take the stages just below FREEING. Workflows take as many stages from WORKFLOWS up as they need.
+# FREEING is the stage of prunes that free a name for a later stage. Prunes that must precede one of those (see
+# `prune_stages`) take the stages just below FREEING. Workflows take as many stages from WORKFLOWS up as they need.
 FREEING, JOBS, WORKFLOWS = range(1 << 20, (1 << 20) + 3)
 # The first stage of dependent jobs. Each comes at least one stage after its upstreams.
 DEPENDENT_JOBS = 1 << 24
@@ -33,7 +36,7 @@ def job_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
     """Returns the stage of each job in the request. Raises DependencyCycle.
 
     A job comes after its upstreams. If a workflow's step currently has the job's name, the job also comes after the
-    workflows.
+    workflows, since a change to that workflow may free the name.
     """
     numbers = {job.name: number for number, job in enumerate(request.jobs)}
     upstreams = [[numbers[name] for name in job.dependencies.job_names if name in numbers] for job in request.jobs]
@@ -52,7 +55,11 @@ def job_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
 
 
 def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int]:
-    """Returns the stage of each workflow. If workflow B takes a job name from a step of workflow A, B comes after A."""
+    """Returns the stage of each workflow.
+
+    If a step of workflow B is to have a job name that a step of workflow A has now, B comes after A, which must free
+    it.
+    """
     kind, namespace = apply_pb2.RESOURCE_KIND_WORKFLOW, request.namespace
     found = (get_declaration(view, declared_keys.declaration(kind, namespace, one.name)) for one in request.workflows)
     numbers = {declared.id: number for number, declared in enumerate(found) if declared is not None}
@@ -76,8 +83,9 @@ def workflow_stages(request: apply_pb2.ApplyRequest, view: View) -> Sequence[int
 def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], view: View) -> Sequence[int]:
     """Returns the stage of each prune in `found`. `wanted` has the ids of the jobs whose names the request reuses.
 
-    A workflow is pruned after the successors of its replaced steps. A successor with the overlap policy QUEUE waits for
-    its predecessor's run, so cancelling that run first would start the successor's queued ticks.
+    Suppose a replaced step of a workflow is still running, and its successor has the overlap policy QUEUE, so the
+    successor's ticks wait for that run. If both are pruned, the successor goes first. Otherwise pruning the workflow
+    would cancel the run, and the waiting ticks would start just before their own job is pruned.
     """
     stages = [PRUNES + one.kind if wanted.isdisjoint(range(one.id, one.id + one.count)) else FREEING for one in found]
     numbers = {declared_keys.key_of(one): number for number, one in enumerate(found)}
@@ -96,7 +104,10 @@ def prune_stages(found: Sequence[command_pb2.Declaration], wanted: Set[int], vie
 
 
 def _queued_successors(declared: command_pb2.Declaration, view: View) -> Iterator[bytes]:
-    """Yields the declaration keys of the successors that queue behind a workflow's replaced, still retiring steps."""
+    """Yields the declaration keys of the jobs and workflows whose ticks may wait for a replaced step of this workflow.
+
+    These are the successors, with the overlap policy QUEUE, of the steps that are still retiring.
+    """
     is_workflow = declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW
     for first in retiring_ids(view, declared_keys.key_of(declared)) if is_workflow else ():
         steps = id_columns.pack_id_range(first, workflow_size(view, first) or 0)

@@ -1,4 +1,4 @@
-"""Resolves the upstreams of a requested job to job ids, as they will be after the whole apply request.
+"""Resolves the upstreams of a requested job to job ids, as they will be after the whole Apply request.
 
 An upstream's name may refer to an existing job, to a job that the request has yet to create, or to a one-off that has
 run and that retention has removed. `jobs.py` calls this while it plans a job.
@@ -32,8 +32,8 @@ class Upstreams:
     coming: dict[int, str] = field(default_factory=dict)
     # The final state of each one-off upstream that retention has removed, by id.
     removed: dict[int, int] = field(default_factory=dict)
-    # Set if an upstream is missing or would be pruned. The planner raises this error unless the job is a one-off that
-    # has already run.
+    # Set if an upstream is missing, or if this request would prune (remove) it. `jobs.py` raises this error, unless the
+    # job is a one-off that has already run and so no longer needs its upstreams.
     error: InvalidField | JobNotFound | None = None
 
 
@@ -42,8 +42,8 @@ def find_upstreams(
 ) -> Upstreams:
     """Resolves the job's upstream names. Raises InvalidField for a malformed name.
 
-    `stored` is the name's current job, if any. `names_before` are the upstream names in the previous request for this
-    job, or empty if they are unknown.
+    `stored` is the existing job with the same name as `job`, if any. `names_before` are the upstream names in the
+    previous request for this job, or empty if they are unknown.
     """
     found = Upstreams(job)
     for place, number in enumerate(job.dependencies.job_ids):

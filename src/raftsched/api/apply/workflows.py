@@ -1,7 +1,9 @@
-"""Plans one workflow of an apply: create it, leave it unchanged, update its steps, or replace it by a successor.
+"""Plans one workflow of an Apply request: create it, leave it unchanged, update its steps, or replace it.
 
 Steps are updated in place if only their settings change. A change to the set of steps, their dependencies or their job
-names replaces the whole workflow. The API calls steps "nodes". A root is a step without upstreams.
+names replaces the whole workflow by a new one, its *successor*. The API calls steps "nodes". Each has a step name,
+which is unique in the workflow, and may also have a job name, which is unique in the namespace. A root is a step
+without upstreams.
 """
 
 import copy
@@ -32,7 +34,7 @@ Nodes = Sequence[workflow_pb2.WorkflowNode]
 def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Plan:
     """Returns the plan for a workflow, whose namespace and name must be set.
 
-    Field paths in errors are relative to it.
+    Field paths in errors are relative to `wanted`.
     """
     check_graph(wanted.nodes)
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_WORKFLOW, wanted.namespace, wanted.name)
@@ -72,7 +74,10 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Pla
 
 
 def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> None:
-    """Gives the name to the existing unnamed workflow `adopt_id`, so that apply manages it from now on."""
+    """Gives the name to the existing workflow with the id `wanted.adopt_id`, so that apply manages it from now on.
+
+    That workflow must have no name yet, like one that CreateWorkflow has created.
+    """
     size = workflow_size(ctx.view, wanted.adopt_id)
     jobs = ctx.view.get_many(ctx.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
     profiles = {job_row[rows.JOB_PROFILE] for _, job_row in jobs}
@@ -99,7 +104,10 @@ def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: P
 
 
 def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> bool:
-    """Whether a one-off workflow that has fired should run again. Every root must ask for another run, not just one."""
+    """Whether a one-off workflow that has fired should run again.
+
+    It should if every root, not just one, is requested with a recurring schedule or with a new time in the future.
+    """
     known = {times.run: times for times in plan.declared.times}
     return all(
         asks_for_another_run(node.job, _live_job(stored, node.name), known.get(asked_times(node.job).run), ctx.now_ms)
@@ -188,9 +196,9 @@ def _with_kept_times(
 
 
 def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
-    """Carries pauses over to the successor workflow: the successor of each paused step starts paused.
+    """Carries pauses over to the successor workflow: a step that was paused starts paused in the new workflow too.
 
-    If the whole workflow was paused, all roots and all newly added steps start paused too.
+    If the whole workflow was paused, all roots and all newly added steps start paused as well.
     """
     jobs = {name: old.job for name, old in stored.items() if old.job}
     notes = {name: job.pause_note for name, job in jobs.items() if job.paused_ms or job.completed_paused_ms}
@@ -202,7 +210,7 @@ def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx
 
 
 def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ctx: PlanContext) -> None:
-    """Raises NameTaken if a step's job name is reserved by a job outside the workflow `replaced`."""
+    """Raises NameTaken if a step's job name is still in use by a job outside the workflow with the id `replaced`."""
     for number, node in enumerate(wanted.nodes):
         current = find_job_by_name(ctx.view, wanted.namespace, node.job.name) if node.job.name else None
         if current is not None and reserves_name(current, ctx) and not (replaced and current.workflow == replaced):
