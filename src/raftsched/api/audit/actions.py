@@ -1,7 +1,8 @@
 """Lists the commands that are audited, each with its action name and the function that builds its audit record.
 
-The node that submits a command builds the record, outside the state machine. The wording can therefore change without a
-new cluster level. The state machine adds the time, the affected jobs and their names when it stores the record.
+The node that submits a command builds the record, and puts it into the command. All nodes therefore store the same
+text, whatever their release, and the wording can change without a new cluster level. The state machine adds the time,
+the affected jobs and their names when it stores the record.
 """
 
 from collections.abc import Callable
@@ -117,7 +118,11 @@ def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, 
 
 
 def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: View) -> AuditRecord:
-    """Builds the audit record of an Ensure command from its plan. The record is empty if nothing visible changes."""
+    """Builds the audit record for one resource that an Apply request changes.
+
+    `change` is the command, and `result` is the outcome that the caller is shown. The record is empty if the command
+    changes nothing that users can see.
+    """
     kind = apply_pb2.ResourceKind.Name(result.kind).removeprefix("RESOURCE_KIND_").lower()
     if result.outcome == apply_pb2.ENSURE_OUTCOME_PRUNED:
         verb = "prune"

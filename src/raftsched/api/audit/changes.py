@@ -49,7 +49,11 @@ def differences(before: Message, after: Message, *without: str) -> list[AuditCha
 
 
 def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[AuditChange]:
-    """Returns the settings that an update changes. The update's etag ensures that it applies only to `stored`."""
+    """Returns the settings that an update changes, compared with `stored`.
+
+    The update carries the etag of `stored`, and is rejected if the job has changed since. So the "before" values in a
+    stored audit record are never stale.
+    """
     if not update.HasField("settings"):
         return []
     (new,) = update.settings.jobs
@@ -70,8 +74,9 @@ def size_text(size_bytes: int) -> str:
 
 
 def without_payloads(record: AuditRecord) -> AuditRecord:
-    """Replaces payload contents in a record by "(hidden)". Release 0.2.0 stored such contents in the records of
-    applies.
+    """Replaces payload contents in a record by "(hidden)".
+
+    Only old records need this: release 0.2.0 recorded the contents, not the size, of payloads that `apply` changed.
     """
     for change in record.changes:
         if PAYLOAD_FIELD.fullmatch(change.field) and not all(map(_SIZE.fullmatch, (change.before, change.after))):

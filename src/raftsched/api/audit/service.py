@@ -40,8 +40,8 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 job = named.id
             job_ids = jobs_with_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             job = job or max(job_ids, default=0)
-            # A workflow's audit records do not contain the names of its steps, so also collect job ids from the name's
-            # own history.
+            # The lookup above finds jobs through the audit records that have the name. A workflow's records do not have
+            # the job names of its steps, so also add the name's current job and the jobs that it replaced.
             job_ids |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:
                 # No job has this name any more. The newest record with the name gives the job's id, which finds all of
