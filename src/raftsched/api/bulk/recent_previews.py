@@ -1,9 +1,12 @@
-"""Remembers this node's recent bulk previews, for clients that were written for release 0.2.0.
+"""Remembers this node's recent previews of bulk actions, for clients that were written for release 0.2.0.
 
-A bulk cancel of executions also covers *due jobs*: matching jobs that are due but have not fired yet. A preview returns
-`newest_id` and `due_jobs`, and passing both to the action limits it to what the preview counted. Older clients pass
-only `newest_id`, so the service looks up `due_jobs` here. If the preview is unknown to this node, the action leaves all
-due jobs alone, because it cannot distinguish the counted ones from later ones.
+A bulk action changes every job or execution that matches a filter, and its preview counts the matches. A bulk cancel of
+executions also covers *due jobs*: matching jobs that are due but have not fired yet. A preview returns `newest_id`, the
+highest id at that time, and `due_jobs`, which selects the jobs that were due. Passing both to the action limits it to
+what the preview counted.
+
+Older clients pass only `newest_id`, so the service looks up `due_jobs` here. If the preview is unknown to this node,
+the action leaves all due jobs alone, because it cannot distinguish the counted ones from later ones.
 """
 
 from collections import deque
@@ -40,7 +43,7 @@ class RecentPreviews:
         """Returns the due jobs of the preview that `action` is based on, or None if it is unknown or had none.
 
         Several previews can have the same `newest_id` if nothing fired between them. This prefers one whose count
-        equals `action.expected`, and otherwise takes the newest.
+        equals `action.expected`, in which the client passes its preview's count. Otherwise it takes the newest.
         """
         alike = self._alike(fingerprint, action.newest_id)
         found = [one for one in alike if one.count == action.expected] or alike

@@ -2,8 +2,8 @@
 
 A bulk action applies one operation, such as pause or replay, to every job or execution that matches a filter. This
 service only stores the action; the cluster then works through it in the background. A preview counts the matches, and
-returns a `newest_id` with which the action excludes items that appear later. A cancel of executions also covers *due
-jobs*: matching jobs that are due but have not fired yet.
+returns `newest_id`, the highest job or execution id at that time. An action that is given this id leaves items with
+higher ids alone. A cancel of executions also covers *due jobs*: matching jobs that are due but have not fired yet.
 """
 
 import asyncio
@@ -41,15 +41,16 @@ from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 PREVIEW_SLICES = 60
 SLICE_COST = 4_000
 EXAMPLES = 10
-# The maximum page size. It is low because an action's filter and refusals can be large.
+# The maximum page size of ListBulkActions. It is low because an action can be large: it has its filter, and a list of
+# the items that it could not change.
 MAX_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
 # These filter fields need cluster level 3. A node of an earlier release would ignore them, and match different items.
 _FILTERS_OF_LEVEL_3 = ("recurring", "search_steps")
 _LEASED = "an execution of the job was leased to a worker"
-# The message for an item that an action could not change, by kind of action. Only the reason code is stored, so these
-# texts can change without a new cluster level.
+# The message for an item that an action could not change, by kind of action. The state machine stores only an error's
+# reason code, not these texts, so changing them does not change the replicated state.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: "its job is cancelled, or it was discarded meanwhile",
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
@@ -154,8 +155,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         cancel = command_pb2.Command(
             cancel_bulk_action=command_pb2.CancelBulkAction(action=request.id), once=once(request, "bulk", request.id)
         )
-        # Look the action up first. If it exists, the cluster is at level 2 or higher, and so supports the cancel
-        # command.
+        # Look the action up before submitting the cancel, a command that cluster level 1 lacks. Bulk actions need level
+        # 2 as well, so at level 1 this fails with "not found", and the command is never submitted.
         await self._read(request.id, job_pb2.ReadOptions(linearizable=True), context)
         await self._gate.submit(cancel, context)
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
@@ -189,7 +190,7 @@ def _scoped_key(request_id: str, context: RpcContext) -> str:
     """Returns the idempotency key for a bulk action.
 
     These keys are cluster-wide. For a caller that is restricted to a namespace, the key is hashed with the namespace,
-    so that teams cannot collide.
+    so that equal request ids in different namespaces do not collide.
     """
     grant = call.identity.grant if (call := call_of(context)) else None
     if grant is None or not grant.namespace:
@@ -211,9 +212,10 @@ def _jobs_of(view: View, action: bulk_pb2.BulkAction) -> Iterator[int]:
 
 
 def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Step[int]]:
-    """Yields the search steps of a preview: first the matching items, and then the due jobs, reported as id 0.
+    """Scans for a preview's matches, from `position` on: first the jobs or executions, and then the due jobs.
 
-    One number encodes the position in both parts. A due job's position is `newest_id` plus its job id.
+    Each part is scanned newest first. A position up to `newest_id` is an item's id in the first part. In the second
+    part, it is `newest_id` plus the due job's id. A due job has no execution yet, so its match has the id 0.
     """
     newest_job = position - action.newest_id
     if newest_job <= 0:
@@ -280,8 +282,8 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
 def _fingerprint(action: bulk_pb2.BulkAction) -> bytes:
     """Returns the hash by which a retry of the action is recognized.
 
-    The fields that come from a preview are excluded, because a client that also repeats the preview gets different
-    values.
+    The fields that come from a preview are excluded. A client that retries by making a new preview first would get
+    different values for them, and its retry would look like a different action.
     """
     return keys.digest_key((canonical_bytes(_without(action, "newest_id", "expected", "due_jobs")),))[
         :FINGERPRINT_BYTES
