@@ -25,9 +25,7 @@ _NAME_PROPERTIES = (
 
 
 def caller_of(context: RpcContext) -> audit_pb2.Caller:
-    """Returns the caller that the guard has identified, possibly by a token, or else the result of
-    `presented_caller`.
-    """
+    """Returns the caller that authorization has identified, possibly by a token. Falls back to `presented_caller`."""
     known: audit_pb2.Caller | None = getattr(context, "caller", None)
     return presented_caller(context) if known is None else known
 

@@ -1,7 +1,8 @@
 """The gRPC interceptor that wraps every call of every service.
 
-It limits the size of requests and the number of concurrent calls, has the guard authorize the caller, and rejects
-unknown fields. It also converts exceptions to gRPC statuses, measures latency, and writes the access log.
+It limits the size of requests and the number of concurrent calls, has `Guard` (api/access/guard.py) authorize the
+caller, and rejects unknown fields. It also converts exceptions to gRPC statuses, measures latency, and writes the
+access log.
 """
 
 import asyncio
@@ -38,10 +39,10 @@ from raftsched.model.errors import (
 access_log = logging.getLogger("raftsched.access")
 log = logging.getLogger("raftsched.api.interceptor")
 
-# The limit on public unary calls in flight. It bounds memory use: in the worst case, each call has a request of
-# MAX_MESSAGE_BYTES.
+# The limit on public unary calls in flight. It bounds memory use, since each call keeps its request in memory.
 MAX_CALLS = 2_000
-# These requests may be as large as the transport allows (server.py). `limits.BATCH_MAX_BYTES` is checked later.
+# These requests may be as large as the transport allows (server.py). Their services then check the lower limit on the
+# size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
 MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
@@ -194,8 +195,9 @@ def _check_and_call(behaviour: Behaviour, request: Any, context: RpcContext) -> 
 
 
 async def _write_all(behaviour: Callable[..., Any], request: Any, context: RpcContext) -> None:
-    """Writes the responses of a generator handler explicitly, so that the guard can abort a stream with a
-    slow reader.
+    """Writes the responses of a generator handler explicitly, instead of yielding them to gRPC.
+
+    The wait for a slow reader then happens inside this call, where `Guard` can interrupt it to abort the stream.
     """
     async with aclosing(behaviour(request, context)) as responses:
         async for response in responses:

@@ -1,7 +1,7 @@
 """Makes write requests idempotent, by their `request_id`.
 
-A command carries a `Once` message: the request id, the resource that the request is about, and a fingerprint of the
-request. The state machine uses it to recognize a retry, and applies the command only once.
+A command carries a `Once` message: the request id, the resource that the request is about, and a fingerprint (a hash)
+of the request. The state machine uses it to recognize a retry, and applies the command only once.
 """
 
 import uuid
@@ -26,8 +26,8 @@ def key_of(request: Any) -> str:
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:
     """Returns the `Once` message for a request, or None if it has no `request_id`. Raises InvalidField for a bad id.
 
-    `about` names the resource, such as ("node", 3). Unknown fields are not fingerprinted, so they must have been
-    rejected before.
+    `about` names the resource, such as ("node", 3). The fingerprint ignores unknown protobuf fields, so the caller must
+    have rejected those already. Otherwise a different request could pass as a retry.
     """
     if not request.HasField("request_id"):
         return None

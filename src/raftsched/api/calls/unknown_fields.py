@@ -15,7 +15,8 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, workflow_pb2
 
-# These requests can be large, so their services check them: on a thread, or one item at a time.
+# These requests can be so large that checking them on arrival would block the event loop. Their services check them
+# instead: on a thread, or one item at a time.
 _CHECKED_BY_SERVICES = frozenset(
     {
         job_pb2.CreateJobRequest,
@@ -67,7 +68,8 @@ def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
 def _refuse_many_labels(request: Message) -> None:
     """Raises InvalidField for too many labels.
 
-    This must precede any copy, since copying a map takes more than linear time.
+    This must run before `refuse_unknown_fields` copies the request. Labels are a protobuf map, and copying a huge map
+    takes more than linear time.
     """
     labelled: list[tuple[str, Any]] = [
         (field.name, value) for field, value in request.ListFields() if field.name in ("job", "filter")
