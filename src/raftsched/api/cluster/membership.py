@@ -1,8 +1,8 @@
 """Adds and removes nodes and transfers leadership, for ClusterService.
 
-Each change is made once per `request_id`, and gets an audit record. Both features need cluster level 2 (the level is
-the cluster's feature version). At level 1 the change is made without them, because operators must be able to repair a
-cluster that runs mixed releases.
+Each change is made once per `request_id`, and gets an audit record. Request ids and audit records need cluster level 2.
+At level 1 the change is made without them rather than refused, because operators must be able to repair a cluster that
+still has nodes of the first release.
 """
 
 import uuid
@@ -41,7 +41,8 @@ async def change_member(
 async def transfer(gate: CoreGate, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext) -> int:
     """Transfers leadership, and returns the id of the leader afterwards, or 0 if none is known.
 
-    The transfer is not a log command, so a separate command stores the audit record and the request id after it.
+    The transfer itself is not a command in the Raft log. Once it is done, a separate command stores the audit record
+    and the request id.
     """
     core = gate.core
     if not request.HasField("request_id"):

@@ -68,7 +68,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def _cluster_view(
         self, request: cluster_pb2.GetStatusRequest | cluster_pb2.GetHealthRequest, context: RpcContext
     ) -> ClusterView:
-        # Do not wait on a diverged or stalled node. It will not catch up, and its status is what operators need most.
+        # Do not wait for a linearizable read on a node whose data is corrupt or whose core thread has stalled. It will
+        # not catch up, and its status is what operators need most.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_for_index
             await wait(request.read, context)
@@ -171,8 +172,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         else:
             # The backup must include every write that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        # Send the headers separately. gRPC cannot send an error status while a blocked first message is carrying the
-        # headers.
+        # Send the headers now. Otherwise gRPC sends them with the first message. If a client that does not read blocked
+        # that message, gRPC could not end the call with an error status.
         await context.send_initial_metadata(())
         async with aclosing(self._backups.stream(context.peer())) as pieces:
             async for piece in pieces:
