@@ -1,1 +1,1 @@
-"""The gRPC services for executions: history, dead letters, worker streams, dedup keys and the change feed."""
+"""The gRPC services for executions: history, dead letters, worker streams, deduplication and events."""

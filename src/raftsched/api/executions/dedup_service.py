@@ -59,7 +59,8 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         results = list(await self._change(command, context)) if len(invalid) < count else []
         for position, rejected in invalid.items():
             results.insert(position, rejected)
-        # Claims from one lease usually have equal results, so each run of equal results is serialized only once.
+        # Claims by the executions of one lease usually have equal results, so consecutive equal results are serialized
+        # only once.
         response = dedup_pb2.BulkChangeKeysResponse()
         for result, alike in groupby(results):
             one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])

@@ -30,8 +30,8 @@ from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 
 MAX_STREAMS = 1_000
 MAX_FILTER_JOBS = 1_000
-# How often streams poll for a new commit of the store. They never force a commit, because that would block the core
-# thread.
+# How often streams check whether the core thread has committed new writes to LMDB, which makes them readable. Streams
+# never force such a commit, because it would block the core thread.
 POLL_INTERVAL_S = 0.1
 # A stream without events sends its position every HEARTBEAT_S, or every PROGRESS_S while the position advances.
 HEARTBEAT_S = 3.5
@@ -96,8 +96,8 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         if not self._has_leader():
             raise NoQuorum()
         await require_level(levels.LEVEL_2, self._gate, context)
-        # The read must be linearizable. Otherwise a lagging node could not distinguish a valid position from one that
-        # the cluster has never reached.
+        # The read must be linearizable. Otherwise, if the client's position were ahead of this node, the node could not
+        # know whether it is merely lagging, or whether the position comes from another cluster and must be refused.
         current = job_pb2.ReadOptions(linearizable=True)
         return await self._gate.read(
             lambda view: (_first_position(view, request), _resolve_filter(view, request)), current, context
@@ -127,9 +127,10 @@ class _SharedReader:
                 return
 
     async def read(self, position: int, wanted: FeedFilter) -> tuple[Batch, FeedFilter]:
-        """Returns the batch after `position`, and the filter for the next read. Raises FeedPositionLost.
+        """Returns the batch after `position`, and the filter for the next read.
 
-        The batch is shared, so callers must not modify it. The filter grows when a watched name passes to a new job.
+        The batch is shared, so callers must not modify it. If a new job takes a name that the filter watches, the
+        returned filter includes that job too. Raises FeedPositionLost if the feed no longer reaches back to `position`.
         """
         task = self._batches.get((position, wanted))
         if task is None:
@@ -176,7 +177,7 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
 
 
 def _resolve_filter(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
-    """Returns the request's filter, with each job name resolved to its current job and predecessors.
+    """Returns the request's filter, with each job name resolved to its current job and the jobs that it has replaced.
 
     Raises JobNotFound.
     """

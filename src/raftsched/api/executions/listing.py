@@ -53,8 +53,8 @@ class ExecutionListing:
             wanted.job_id = wanted.job_id or self._request.job_id
             is_named = bool(self._request.filter.job_name)
             if is_named and self._paging.pair and self._paging.pair[1]:
-                # The first page resolved the name to a single job. Later pages keep that job, even if the name has
-                # since passed to a successor.
+                # The first page resolved the name to a single job. Later pages keep that job, even if another job has
+                # taken the name since.
                 wanted.job_id, wanted.job_name = self._paging.pair[1], ""
                 wanted.namespace = wanted.namespace or DEFAULT_NAME
             newest = _last_execution(view, wanted.job_id) if wanted.job_id else state.executions
@@ -108,7 +108,10 @@ class DeadLetterListing:
 
 
 class FailureListing:
-    """One page of ListFailureGroups, which counts failed executions by their failure group (similar errors)."""
+    """One page of ListFailureGroups, which counts failed executions by failure group.
+
+    A failure group has the failures of one error class whose messages differ only in numbers, ids and the like.
+    """
 
     def __init__(self, request: execution_pb2.ListFailureGroupsRequest) -> None:
         check_execution_filter(request.filter)

@@ -145,7 +145,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             response.occurrences.extend(items)
             return response
 
-        # Ticks that calendars excluded are not stored. Computing them takes tens of milliseconds, so read on a thread.
+        # The list includes the ticks that the job's calendars excluded, such as holidays, which are not stored.
+        # Computing them takes tens of milliseconds, so read on a thread.
         return await self._gate.read(read_view, request.read, context)
 
     async def ListDeadLetters(
@@ -180,8 +181,9 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
         """Cancels an execution, and returns it afterwards, or None if it no longer exists.
 
-        If the execution is leased, the state machine first needs to know whether the handler has started. This asks the
-        worker, and submits the command again with the worker's response.
+        If the execution is leased, the state machine first needs to know whether the handler has started. This method
+        asks the worker to drop the execution unless it has started, and submits the command again with the worker's
+        response.
         """
         execution = command.cancel_execution.execution
         while True:

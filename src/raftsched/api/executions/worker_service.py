@@ -21,8 +21,8 @@ from raftsched.v1 import worker_pb2_grpc
 
 # Looked up by name because grpc's type stubs lack it.
 END_OF_STREAM = vars(grpc.aio)["EOF"]
-# How long a new stream may take to send its hello, and how long a closing stream may take to receive its last
-# confirmations.
+# How long a new stream may take to send Hello, its first message. Below it, how long a closing stream may take to
+# receive the confirmations of its last results.
 HELLO_TIMEOUT_S = 10.0
 LAST_RESPONSES_TIMEOUT_S = 10.0
 # Workers may use only part of the server's MAX_RPCS and of the process's file descriptors. Clients, peers and the store
@@ -62,8 +62,8 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         self._hub.drain()
 
     async def Connect(self, request_iterator: Any, context: RpcContext) -> None:  # type: ignore[override]  # noqa: ARG002
-        # Send the headers separately. gRPC cannot end a stream with an error while a blocked first message is carrying
-        # the headers, so the worker would never learn that the stream has ended.
+        # Send the headers now. Otherwise gRPC sends them with the first message. If a worker that does not read blocked
+        # that message, gRPC could not end the stream with an error, and the worker would never learn that it has ended.
         await context.send_initial_metadata(())
         self._admit()
         stream = WorkerStream(self._core, self._hub, self._settings, draining=self._draining)
