@@ -64,7 +64,8 @@ def explain_backfill(
 def _overlapping_runs(ctx: ExplainContext, subject: JobRecord) -> dict[int, int]:
     """Returns the unfinished executions that keep the job from starting a run, as {execution id: job id}.
 
-    The overlap policy counts the runs of the job's predecessors too. Returns {} if the policy allows another run.
+    The overlap policy also counts the runs of the job's predecessors: the jobs that it replaced under the same name.
+    Returns {} if the policy allows another run.
     """
     capacity = subject.profile.overlap_limit if subject.profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW else 1
     counted = (

@@ -22,7 +22,8 @@ from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
-# An explanation lists at most MAX_BLOCKING blocking ids, and its summary names at most _MAX_NAMED jobs.
+# An explanation lists the ids of at most MAX_BLOCKING jobs or executions that cause the wait. Its summary names at most
+# _MAX_NAMED jobs.
 MAX_BLOCKING = 10
 _MAX_NAMED = 3
 
@@ -31,8 +32,8 @@ _MAX_NAMED = 3
 class ExplainContext:
     """The state that one request is explained from, with lookups and formatting helpers.
 
-    The in-memory views of `machine` may be slightly newer than the read transaction `view`. Times are shown in
-    `time_zone`.
+    `machine` has in-memory data, such as queue statistics, which may be slightly newer than the read transaction
+    `view`. Times are shown in `time_zone`.
     """
 
     view: View
@@ -119,7 +120,10 @@ def command_with_name(command: str, name: str) -> str:
 
 
 def remove_advice(found: Iterable[Explanation], *commands: str) -> None:
-    """Removes the remedy and command from each explanation that suggests one of `commands`, which would fail now."""
+    """Removes the remedy and command from each explanation that suggests one of `commands`.
+
+    Callers pass the commands that would be refused now, such as "job trigger" while the disks are full.
+    """
     for explanation in found:
         if explanation.command.removeprefix("raftsched ").startswith(commands):
             explanation.remedy = explanation.command = ""

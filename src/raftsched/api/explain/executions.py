@@ -18,7 +18,8 @@ from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
 _ERROR_LENGTH = 200
-# The state does not record why a start deadline was missed, so the explanation lists all possible causes.
+# A job's start deadline limits how late an occurrence may start. The state does not record why one was missed, so the
+# explanation lists all possible causes.
 LATE_CAUSES = "during a pause, behind an earlier run, or before a worker was free"
 LATE_REMEDY = "lengthen the job's start deadline, or add workers if there were too few"
 
@@ -118,7 +119,7 @@ def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:
 def _error_line(error: str) -> str:
     """Returns the error's first line, truncated.
 
-    If it ends in a colon, introducing output, the last line is appended.
+    A first line that ends in a colon only introduces the output below it, so the error's last line is appended then.
     """
     line, *rest = error.strip().splitlines() or ["no error message"]
     if rest and line.endswith(":"):

@@ -28,7 +28,7 @@ from raftsched.v1.explain_pb2 import Explanation
 
 # How many of a job's newest executions are searched for an unfinished or failed one.
 _RECENT = 200
-# The reasons that are normal for a healthy job between its runs.
+# The explanations' reason codes that indicate no problem: a healthy job has one of them between its runs.
 _NORMAL_REASONS = ("NOT_DUE", "JITTER", "COMPLETED", "UPSTREAM_UNFINISHED", "AWAITING_TICKS")
 # The states that a retiring (replaced or pruned) job can be in.
 _STOPPED = (*rows.PAUSED_STATES, rows.JOB_COMPLETED, rows.JOB_CANCELLED)
@@ -82,7 +82,10 @@ def explain_unfinished(ctx: ExplainContext, job: JobRecord) -> list[Explanation]
 
 
 def _has_predecessor_run(ctx: ExplainContext, job: JobRecord) -> bool:
-    """Whether a predecessor of the job has an unfinished run, which counts against the job's overlap policy."""
+    """Whether a job that this job replaced under the same name still has an unfinished run.
+
+    Such a run counts against this job's overlap policy.
+    """
     earlier = predecessors.of_job(ctx.view, job.profile.namespace, job.row.name, job.id)
     return any(explain_unfinished(ctx, old) for other in earlier if (old := get_job(ctx.view, other)))
 
@@ -136,10 +139,10 @@ def _is_paused_whole(ctx: ExplainContext, workflow: int) -> bool:
 
 
 def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | None:
-    """Explains a job that an apply has replaced or pruned. Returns None for any other job.
+    """Explains a job that `raftsched apply` has replaced or pruned. Returns None for any other job.
 
-    Two sources show a retirement. The audit record says who and when, but expires. The job's retirement flag does not
-    expire, but exists only from cluster level 3 on.
+    Two sources show a retirement. The audit record says who and when, but expires. A flag that is stored with the job
+    does not expire, but exists only from cluster level 3 on.
     """
     job_key, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
     if record is None and (job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, job_key)):

@@ -1,9 +1,11 @@
 """Finds out why a ready execution has not been leased, for `raftsched why`.
 
 The possible obstacles are a paused queue, missing workers, a concurrency or rate limit, a concurrency key in use, and
-work of higher priority. A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant,
-handler and concurrency key. A *profile* is the stored set of settings that similar jobs share. A *mixed range* stores
-together the executions of many lanes that fired at once.
+work of higher priority. A concurrency key limits how many executions of the jobs with that key run at once.
+
+A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant, namespace, handler and
+concurrency key. A *profile* is the stored set of settings that similar jobs share. A *mixed range* stores together the
+executions of many lanes that fired at once.
 """
 
 from collections.abc import Iterator
@@ -39,7 +41,7 @@ _REMEDIES = {
 
 
 def why_ready_waits(ctx: ExplainContext, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
-    """Returns one or more reasons why a PENDING execution is waiting, the longest-lasting first.
+    """Returns one or more reasons why a PENDING execution is waiting. Those that need an operator come first.
 
     `subject` starts each summary, as in "execution 7 of job 3 waits".
     """
@@ -92,9 +94,10 @@ def lasting_obstacles(
 
 
 def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
-    """Returns one flag for each kind of obstacle to a lane, without building explanations.
+    """Returns which obstacles the profile's executions have, without building explanations.
 
-    All false means no obstacle.
+    The flags say that no worker can run them, that their concurrency key is in use, and that each of the limits on them
+    has no capacity. All false means no obstacle.
     """
     limits, settings = ctx.machine.queues.limits, profile.message
     return (
@@ -107,8 +110,8 @@ def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
 def lane_heads(ctx: ExplainContext, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
     """Yields the oldest execution of each lane of a queue, highest priority first, for up to _MAX_LANES lanes.
 
-    `suspected` selects the suspicion level: 0 for ordinary executions, more for those that are suspected of crashing
-    workers.
+    Suspects, the executions that may have crashed their workers, are queued separately by how strictly they are
+    isolated. `suspected` selects one of those degrees, or is 0 for ordinary executions.
     """
     prefix = keys.pack_small_id(queue)
     found = [

@@ -1,7 +1,8 @@
 """Explains one scheduled time of a job, for `raftsched why`.
 
-The time is either a recorded occurrence (run, queued or skipped), or a tick that a calendar, an exclusion or a DST
-change has moved or excluded. Ticks of the second kind are not stored, but computed from the schedule.
+The time is either a recorded occurrence (run, queued or skipped), or a tick that a calendar, one of the schedule's
+`exclude` expressions or a DST change has moved or excluded. Ticks of the second kind are not stored. They are computed
+from the schedule, as *annotations* that say what happened to the tick.
 """
 
 from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation
@@ -78,7 +79,7 @@ def explain_occurrence(ctx: ExplainContext, job: JobRecord, item: OccurrenceReco
 
 
 def backfill_remedy(ctx: ExplainContext, job: JobRecord, remedy: str = BACKFILL) -> str:
-    """Returns `remedy`, which suggests a backfill, if the job can be backfilled.
+    """Returns `remedy`, which suggests a backfill (running the job for past ticks), if the job can be backfilled.
 
     Returns "" for a job that has no recurring schedule or is cancelled or retired. If one of the job's calendars has
     been deleted, returns a note that says so.

@@ -82,7 +82,8 @@ def explain_period(ctx: ExplainContext, job: JobRecord, period: Period) -> list[
     items, is_complete = _recorded(ctx, job, period)
     plan = _plan(ctx, job, has_begun=bool(job.row.last_execution or items)) if job.wait is None else None
     if plan and scheduled_since_ms(ctx, job) < period.start_ms and not _first_tick(plan, period, 0):
-        # The schedule has no tick in the period. Ignore ranges of skipped occurrences that merely span it.
+        # The schedule has no tick in the period. Consecutive skipped occurrences are stored as one range, which can
+        # span the period without a tick inside it. Ignore such ranges.
         items = [item for item in items if item.count == 1]
     if plan:
         ran_ms = {item.scheduled_for_ms for item in items if item.execution}
@@ -151,7 +152,8 @@ def _is_backfilled(plan: Plan, period: Period, item: OccurrenceRecord, ran_ms: s
 def _plan(ctx: ExplainContext, job: JobRecord, *, has_begun: bool) -> Plan:
     """Returns the job's schedule.
 
-    For an interval job that has begun, the ticks are extended backwards into the past.
+    An interval's start is not stored, so its Plan normally begins at the job's next tick. With `has_begun`, which says
+    that the job has had occurrences, the Plan also includes all earlier ticks at the same spacing.
     """
     plan = registered_plan(ctx.view, job)
     return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and has_begun else plan

@@ -52,8 +52,9 @@ def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:
 
 
 def _has_unreplayable_members(ctx: ExplainContext, namespace: str, group: str) -> bool:
-    """Whether replaying the whole failure group would be refused in part, because some of its jobs are cancelled or
-    gone.
+    """Whether replaying all dead letters with a similar error (the failure group `group`) would be refused in part.
+
+    That is the case if the job of one of them is cancelled or deleted.
     """
     if not ctx.view.state().jobs_cancelled:
         return False

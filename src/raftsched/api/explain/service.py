@@ -1,8 +1,8 @@
-"""ExplainService: the server side of `raftsched why`.
+"""ExplainService: the server side of `raftsched why`, which says why a job, execution or queue is not running.
 
-It looks up the job, execution or queue in the request, and calls the module of this package that explains it. It then
-adds any cluster-wide cause: no quorum, full disks, or a replicated clock that is ahead. Unlike other reads, it also
-works on a node without a quorum.
+It looks up the subject of the request, and calls the module of this package that explains it. It then adds any
+cluster-wide cause: no quorum, full disks, or a replicated clock that is ahead of the nodes' clocks. Unlike other reads,
+it also works on a node without a quorum.
 """
 
 import asyncio
@@ -70,9 +70,9 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         return ExplainResponse(explanation=main, also=also, index=index)
 
     async def _catch_up(self, read: job_pb2.ReadOptions, context: RpcContext) -> ClusterView:
-        """Tries briefly to catch up with the leader, and returns the cluster view.
+        """Tries briefly to catch up with the leader, and returns this node's view of the cluster.
 
-        Without a quorum, uses the local state.
+        If the node has no quorum, the explanation is built from its possibly stale state.
         """
         if not read.linearizable and (await self._core.status()).has_quorum:
             with suppress(TimeoutError, NoQuorum, ReadTimeout):
@@ -109,8 +109,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
                 found += [one for old in earlier for one in explain_backfill(ctx, old)]
                 return _with_subject(found, job.id, job.profile.queue)
             recorded = [old for old in earlier if has_records(ctx, old, period)]
-            # If the current job was created after the period began and has no run in it, explain its predecessors
-            # first.
+            # If the job with the name was created after the period began and has no run in it, the question is probably
+            # about the earlier jobs with that name. Explain those first.
             is_late = recorded and job.row.created_ms >= period.start_ms and not has_records(ctx, job, period)
             found = [
                 one

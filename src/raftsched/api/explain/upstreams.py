@@ -28,7 +28,11 @@ _RECENT = 20
 
 
 class _Prospect(IntEnum):
-    """Whether an upstream that has not succeeded still can: no, unknown, or by a replay. Ordered from worst to best."""
+    """The chance that an upstream which has not succeeded still can, ordered from worst to best.
+
+    NONE: it cannot. UNKNOWN: the upstream did not run, or its outcome is not stored. REPLAY: its dead letter can be
+    replayed.
+    """
 
     NONE = 0
     UNKNOWN = 1
@@ -56,10 +60,10 @@ def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.
 
 
 def current_instance_ms(ctx: ExplainContext, job: JobRecord) -> int:
-    """Like `open_instance_ms`, but returns 0 for a stranded instance.
+    """Like `open_instance_ms`, but returns 0 for an old instance that can never be decided.
 
-    An instance is stranded if the job has already run for a later tick, and some root has no run for the instance's
-    tick.
+    That is an instance whose job has already run for a later tick, and which waits for a root that has no run for the
+    instance's tick and never will.
     """
     instance_ms, last_row = open_instance_ms(ctx, job), job.last_execution_row
     is_passed = last_row is not None and 0 < instance_ms < rows.number_at(last_row, rows.EXECUTION_SCHEDULED_FOR)
@@ -217,9 +221,9 @@ def _has_work(ctx: ExplainContext, job: JobRecord) -> bool:
 
 
 def _has_run(ctx: ExplainContext, job: JobRecord, time_ms: int) -> bool:
-    """Whether the job has an execution or a queued run for that time.
+    """Whether the job has an execution for that time, or an occurrence for it that is queued to run.
 
-    Also true if the bounded search is inconclusive.
+    Only one page of the job's history is searched. If that is not enough to decide, returns True.
     """
     position = OccurrencePosition(time_ms + 1, job.row.last_execution if job.wait is None else 0)
     page = list_occurrences(ctx.view, job.id, start_ms=time_ms, position=position, limit=1)
