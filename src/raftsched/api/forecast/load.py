@@ -23,8 +23,8 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 
 MINUTE_MS = 60_000
-# No further shard is read after this many rows. One row can hold many jobs with consecutive ids, so even two million
-# jobs that are due together take fewer rows.
+# No further shard is read after this many rows. One row can hold many jobs with consecutive ids and the same due time,
+# so even two million jobs that are due together stay below this limit.
 MAX_ROWS = 40_000
 MAX_SAMPLED_JOBS = 5_000
 # The budget for computing later ticks, and (below) the cost of one job and one schedule. The unit is roughly a
@@ -60,7 +60,7 @@ class _Series(NamedTuple):
 def count_load(view: View, now_ms: int, minutes: int) -> Load:
     """Returns the forecast for the next `minutes` minutes.
 
-    Stops at the end of the shard in which MAX_ROWS is reached.
+    Reads whole shards of the due index until MAX_ROWS is reached, and extrapolates from those to all shards.
     """
     count = _Count(view, now_ms, minutes)
     shards = 0
@@ -166,7 +166,8 @@ class _Count:
         return spread
 
     def _ticks(self, series: _Series) -> Sequence[int]:
-        # Widen the range by the maximum jitter, which is one hour.
+        # Jitter can move a tick from outside the forecast's time range into it. So widen the range by the largest
+        # jitter that a job may have, one hour.
         margin_ms = HOUR_MS if series.jitter_ms else 0
         if (known := self._cron_ticks.get((series.schedule, margin_ms))) is not None:
             return known

@@ -1,7 +1,7 @@
-"""ForecastService: forecasts the load, lists upcoming DST changes, and compares two schedules.
+"""ForecastService: forecasts how many runs will become due, lists upcoming DST changes, and compares two schedules.
 
-The service validates each request, and computes the response on a thread. The load forecast is in `load.py`, and the
-DST changes in `clock_changes.py`.
+The service validates each request, and computes the response on a thread. The forecast of runs (the *load*) is in
+`load.py`, and the DST changes in `clock_changes.py`.
 """
 
 import asyncio
@@ -26,7 +26,8 @@ from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
-# The window of the cluster-wide rates. It is short, so that the rates track a draining backlog closely.
+# GetLoad also reports how many executions per second become ready, are leased, succeed and fail. The rates are averaged
+# over this window. It is short, so that they follow quickly when a backlog is worked off.
 _RATE_WINDOW_MS = 5_000
 # A forecast that cost at least this many microseconds is cached for 50 times as long as it took. Open dashboards then
 # use at most 2 % of a node's time.
