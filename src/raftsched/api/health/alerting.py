@@ -1,7 +1,8 @@
 """Finds the health problems that come from alerting: cluster alarms, open alerts, and failing alert channels.
 
-An *alarm* is a built-in alert about the cluster, such as a full disk. All other alerts are raised by a user's rule.
-`verdict.py` puts these problems into the health report.
+An *alarm* is a condition of the cluster, such as a full disk, for which an alert is raised without any rule. All other
+alerts are raised by a user's rule. An alert is *open* until its condition ends, and a *channel* is a webhook URL or
+e-mail address that alerts are sent to. `verdict.py` puts these problems into the health report.
 """
 
 from collections.abc import Sequence
@@ -40,9 +41,9 @@ _ALERT_OF_ALARM: dict[int, int] = {
 
 
 def open_alarms(view: View) -> list[Alert]:
-    """Returns the open cluster alarms.
+    """Returns the open alerts about cluster alarms.
 
-    They are stored before the alerts of rules, so the scan stops at the first of those.
+    Their keys sort before those of the alerts that rules raise, so the scan stops at the first alert of a rule.
     """
     found = (Alert.FromString(value) for _, value in alert_rows.scan(view, alert_rows.OPEN))
     return [add_text(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
@@ -53,8 +54,8 @@ def alarm_problems(
 ) -> list[HealthProblem]:
     """Returns a problem for each alarm, without duplicates.
 
-    `status_alarms` come from this node's status, and `recorded` are the stored alarms. An alarm about a node or queue
-    is omitted if `reported` already has a more detailed problem about it.
+    `status_alarms` are the alarms that this node detects now, and `recorded` is the result of `open_alarms`. An alarm
+    about a node or queue is omitted if `reported`, the problems found so far, has a more detailed problem about it.
     """
     subjects = {(alert.kind, alert.node) for alert in recorded}
     nodes = {one.node for one in reported if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}

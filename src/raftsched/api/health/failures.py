@@ -24,7 +24,8 @@ _MAX_NAMED = 3
 def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
     """Returns the problems for failing jobs.
 
-    Steps of recurring workflows come first, then other recurring jobs, so that a flood of one-offs cannot hide them.
+    The report shows only the first few. So steps of recurring workflows come first, then other recurring jobs, and a
+    flood of failing one-offs cannot hide them.
     """
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
@@ -64,7 +65,8 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         subject = f"steps named {step}" if step else f"jobs of the handler {profile.handler}"
         summary = f"{amount} {subject}{place} have failed."
         if first.is_recurring:
-            # Only the first job's history is read, so another job's failures may have started earlier.
+            # The start of the consecutive failures is looked up only for the first job of the group, so another job may
+            # have been failing for longer.
             since_ms, is_partial = min(since_ms, streak_of(view, first).since_ms), True
     else:
         failed, since_ms, is_partial = streak_of(view, first)

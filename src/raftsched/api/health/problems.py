@@ -15,9 +15,10 @@ MAX_PER_KIND = 5
 def problem(
     kind: str, summary: str, next_step: str, command: str = "", *, since_ms: int = 0, error: str = "", **fields: Any
 ) -> HealthProblem:
-    """Builds a HealthProblem, which is severe unless `severe=False` is passed.
+    """Builds a HealthProblem. It is flagged as severe unless `fields` has `severe=False`.
 
-    `kind` is a HealthProblemKind name without its prefix, and `command` omits the leading "raftsched".
+    `kind` is a HealthProblemKind name without its prefix. `command` is the CLI command to suggest, without the leading
+    "raftsched".
     """
     return HealthProblem(
         kind=f"HEALTH_PROBLEM_KIND_{kind}",

@@ -53,7 +53,8 @@ class HealthChecker:
     ) -> GetHealthResponse:
         """Returns the health report.
 
-        A node that is not serving reports only node problems, since its state may be stale.
+        A node that is not in the state SERVING, for example without a quorum, reports only the problems of nodes. Its
+        data about jobs and queues may be stale.
         """
         problems = list(node_problems(known))
         if known.health != cluster_pb2.NODE_HEALTH_SERVING:
