@@ -1,4 +1,4 @@
-"""Extracts the credentials of an HTTP request, and passes them to the guard in `api/access/`, which checks roles.
+"""Extracts the credentials of an HTTP request, and passes them to `Guard` (api/access/guard.py), which checks roles.
 
 The credentials are a bearer token, or the user name that a trusted proxy sends in a header.
 """
@@ -24,8 +24,9 @@ class Access:
         self._guard = guard
         self._auth = config.auth
         self._tokens = node_tokens({HTTP_WRITE: config.http.write_token, HTTP_READ: config.http.read_token})
-        # If gRPC requires client certificates, the HTTP port must not become a way around them. So it requires a role
-        # too.
+        # If gRPC requires client certificates, the HTTP port must not become a way around them. So it then requires a
+        # role even if the cluster does not enforce roles. That is unnecessary if the port has tokens of its own, which
+        # it always requires, and is turned off by the setting `http.insecure`.
         self._protects_mutual_tls = config.tls is not None and not self._tokens and not config.http.insecure
 
     def context_of(self, request: web.Request) -> CallContext:
@@ -36,7 +37,7 @@ class Access:
         return context
 
     async def preview(self, method: str, request: web.Request) -> Call:
-        """Checks that the caller's role allows the method, without counting a call against its quota.
+        """Checks that the caller's role allows the method, without counting a call against the caller's rate limit.
 
         Raises RaftschedError.
         """
@@ -49,7 +50,7 @@ class Access:
         raise PermissionDenied(detail + "see docs/operating/access.md.")
 
     async def admit(self, method: str, request: web.Request) -> Call:
-        """Authorizes a call that no gRPC service serves, and counts it against the caller's quota.
+        """Authorizes a call without a gRPC service, such as /metrics, and counts it against the caller's rate limit.
 
         Raises RaftschedError.
         """
@@ -68,6 +69,6 @@ class Access:
 
 
 def summary_of(call: Call) -> dict[str, object]:
-    """Returns the response of /api/access, which is a simplified form of WhoAmI."""
+    """Returns the response of /api/access: whether the caller may write, and whether tokens are required."""
     may_change = call.binding is None or has_role(call.binding, ROLE_OPERATOR)
     return {"role": "write" if may_change else "read", "tokens": call.mode == ACCESS_MODE_ENFORCE}

@@ -1,4 +1,7 @@
-"""Receives request bodies within bounds on size, time and total memory."""
+"""Receives HTTP request bodies within bounds on size, time and total memory.
+
+A body that exceeds a bound raises `Problem`, the exception that becomes an HTTP error response.
+"""
 
 import asyncio
 import codecs
@@ -14,19 +17,22 @@ from raftsched.api.http.problems import Problem, problem_of_error
 from raftsched.model.content_types import is_json
 from raftsched.model.errors import TooManyRequests
 
-# These sizes fit the largest payload with every character escaped, and the largest batch in base64.
+# MAX_BYTES fits a job with the largest payload, even if JSON escapes every character. MAX_BATCH_BYTES, for calls that
+# create many jobs, fits the largest batch with its payloads in base64.
 MAX_BYTES = 2 << 20
 MAX_BATCH_BYTES = 32 << 20
-# Values are bounded too, because a parsed JSON value takes up to a hundred bytes however short its text is.
+# The number of JSON values in a body is bounded too, because a parsed value takes up to a hundred bytes however short
+# its text is.
 MAX_VALUES = 1_000_000
-# The bound on all buffered bodies together. Small bodies are always accepted, since the number of connections bounds
-# them.
+# The bound on all buffered bodies together. Bodies of up to SMALL_BYTES are always accepted: the limit on connections
+# already bounds their total.
 MAX_BUFFERED_BYTES = 64 << 20
 SMALL_BYTES = 16 << 10
 # A body may stall for this long, and must otherwise arrive at the minimum rate.
 STALL_TIMEOUT_S = 10.0
 MIN_BYTES_PER_S = 10_000
-# `curl -d` sends this type by default. Accepting it is safe, because forms on other sites are refused by their origin.
+# `curl -d` sends this type by default, so it is parsed as JSON too. An HTML form on another site can also send it, but
+# `cross_site.py` refuses such requests by their origin.
 _CURL_DEFAULT = "application/x-www-form-urlencoded"
 
 

@@ -29,8 +29,8 @@ class CallContext:
     metadata: Metadata = field(repr=False)
     # The user name that a trusted proxy has sent; empty if there is none.
     person: str = ""
-    # `port_tokens` maps the hashes of the HTTP port's own tokens to their grants. With `demands_role`, the caller needs
-    # a role even if the cluster does not enforce access control.
+    # `port_tokens` has the grants of the read and write tokens that are valid only on this HTTP port, by token hash.
+    # With `demands_role`, the caller needs a role even if the cluster does not enforce roles.
     port_tokens: Mapping[bytes, Grant] = field(default_factory=dict, repr=False)
     demands_role: bool = False
     # Receives each message of a streaming response.
@@ -49,7 +49,7 @@ class CallContext:
         return {PERSON_PROPERTY: [self.person.encode(errors="surrogateescape")]}
 
     async def send_initial_metadata(self, _metadata: Metadata) -> None:
-        """Does nothing. Headers are sent with the first message, so that an earlier error still gets its status."""
+        """Does nothing. HTTP headers are sent with the first message, so that an error before it can set the status."""
 
     async def write(self, response: object) -> None:
         assert self.receiver is not None
@@ -60,7 +60,7 @@ class CallContext:
 
 
 def context_of(request: web.Request) -> CallContext:
-    """Builds a context with the request's token, stated caller name and trace headers as gRPC metadata."""
+    """Builds a context whose gRPC metadata has the request's token, Raftsched-Caller header and trace headers."""
     metadata = [(key, text) for key in _PASSED_ON if (text := request.headers.get(key)) and text.isascii()]
     if name := request.headers.get(CALLER_KEY):
         metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
@@ -76,7 +76,10 @@ class LocalCalls:
             self._handlers.add(service.add_to)
 
     async def call(self, method: MethodDescriptor, request: Message, context: CallContext) -> Any:
-        """Returns the response, or writes the messages of a streaming response to the context. Raises Problem."""
+        """Returns the response, or writes the messages of a streaming response to the context.
+
+        If the call fails, raises Problem, which becomes an HTTP error response.
+        """
         handler: Any = await self._handlers.find(grpc_path(method), context.metadata)
         # The request is serialized and parsed again, because the interceptor checks its size in the deserializer.
         admitted = handler.request_deserializer(request.SerializeToString())

@@ -12,7 +12,8 @@ from raftsched.api.http.problems import Problem
 
 # This is half of the usual 1,024 file descriptors, because the store, peers and workers need the rest.
 MAX_CONNECTIONS = 512
-# The timeout for a request's headers. Load balancers keep idle connections for 60 s, and should be the first to close.
+# The timeout for the next request's headers. Load balancers commonly keep idle connections for 60 s. If the node closed
+# first, a load balancer could send a request on a connection that is just closing.
 IDLE_S = 75.0
 # A client that reads nothing of a response for this long is disconnected.
 UNREAD_S = 60.0
@@ -54,7 +55,8 @@ class Connection(web.RequestHandler):
         super().connection_made(transport)
         connections = [one for one in self._server.connections if isinstance(one, Connection) and one.connected]
         if len(connections) > MAX_CONNECTIONS:
-            # The oldest connection without a complete request is evicted, so that idle clients cannot lock out probes.
+            # Evict the oldest connection without a complete request, so that idle clients cannot lock out health
+            # checks.
             next(one for one in connections if one._body is None or not one._body.is_eof()).abort()
 
     def data_received(self, data: bytes) -> None:
@@ -62,8 +64,9 @@ class Connection(web.RequestHandler):
         super().data_received(data)
 
     def eof_received(self) -> bool:  # type: ignore[override]
-        """Returns True to keep a half-closed connection open for a pending response. asyncio cannot do that
-        with TLS.
+        """Handles a client that has closed its sending side. Returns True to keep the connection open for the response.
+
+        With TLS, asyncio does not support half-closed connections, so this returns False.
         """
         if not self._has_pending_response or self.ssl_context is not None:
             return False

@@ -21,7 +21,10 @@ PREFLIGHT_HEADERS = {
 
 
 def check_host(request: web.Request, names: Collection[str]) -> None:
-    """Raises Problem for an unknown Host name, which could be DNS rebinding. An IP address cannot be rebound."""
+    """Raises Problem (an HTTP error) if the Host header has a name outside `names`, which could be DNS rebinding.
+
+    An IP address is always accepted, since it involves no DNS.
+    """
     host = _host_of("//" + request.headers.get("Host", "localhost"))
     if host == "localhost" or host in names:
         return
@@ -51,8 +54,9 @@ async def member_origins(core: Core) -> set[str]:
             continue
         if not is_loopback(_host_of(peer.http_url)):
             origins.add(peer.http_url)
-        # A loopback URL is trusted only if the member's Raft address is loopback too. Otherwise, in the visitor's
-        # browser, that URL could belong to any local program.
+        # A member's loopback URL is trusted only if its Raft address is loopback too, as in a development cluster on
+        # one machine. Otherwise the browser is probably on another machine, where any local program could serve that
+        # URL.
         elif is_loopback(split_address(peer.address)[0]):
             origins |= {peer.http_url, peer.http_url.replace("//127.0.0.1:", "//localhost:")}
     return origins

@@ -21,7 +21,8 @@ DIRECTORY = Path(__file__).parents[2] / "dashboard"
 # Later styles override earlier ones.
 _STYLES = ("theme", "shell", "content", "controls", "charts")
 _CONTENT_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
-# Requiring Trusted Types while allowing no such policy makes the browser refuse to turn any string into markup or code.
+# The Content-Security-Policy. It requires Trusted Types but allows no Trusted Types policy, so the browser refuses to
+# turn any string into markup or code.
 _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src {sources}; base-uri 'none'; "
     "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"

@@ -1,7 +1,8 @@
-"""Rejects empty filter conditions and namespaces that would silently widen or redirect a call.
+"""Rejects empty filter conditions and namespaces in a REST request that would silently widen or redirect the call.
 
 Protobuf cannot distinguish an empty value from an absent one, so the gRPC services cannot make these checks. For
-example, a bulk action whose filter has `"queue": ""` would affect all queues.
+example, a bulk action whose filter has `"queue": ""` would affect all queues. The functions raise `Problem`, which
+becomes an HTTP error response.
 """
 
 from collections.abc import Mapping
@@ -31,14 +32,19 @@ def refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
 
 
 def refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
-    """Raises Problem for `?recurring=false`, which would list the recurring jobs too."""
+    """Raises Problem for `?recurring=false` in ListJobs.
+
+    It looks as if it selected one-off jobs. But protobuf treats false as unset, so it would list all jobs.
+    """
     if isinstance(message, job_pb2.ListJobsRequest) and "recurring" in query and not message.filter.recurring:
         raise invalid(("recurring",), _NOT_ONE_OFFS)
 
 
 def refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
-    """Raises Problem for an empty namespace in a prune, where it means "default", or in a revoke, where it
-    means all.
+    """Raises Problem for an explicitly empty namespace in two calls that remove things.
+
+    An Apply with `prune` would remove resources from the namespace "default". A RevokeGrant would not be restricted to
+    any namespace.
     """
     prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
     if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":

@@ -1,6 +1,6 @@
 """Collects warnings about a REST request that is accepted, but may not mean what the caller intended.
 
-The transcoder sends each warning of a successful call in a `Raftsched-Warning` response header. Warnings are fixed
+`transcoder.py` sends each warning of a successful call in a `Raftsched-Warning` response header. Warnings are fixed
 texts that never quote the request, so they are valid header values and their number is small.
 """
 
@@ -15,7 +15,11 @@ _collected: ContextVar[set[str]] = ContextVar("input_warnings")
 
 @contextmanager
 def collecting() -> Iterator[set[str]]:
-    """Yields the set that receives the warnings of this block. Work in another thread needs a copy of the context."""
+    """Yields the set that receives the warnings of this `with` block.
+
+    The set is kept in a context variable, so code on another thread must run in `contextvars.copy_context()` to reach
+    it.
+    """
     found: set[str] = set()
     token = _collected.set(found)
     try:

@@ -13,7 +13,7 @@ RECENT_EXECUTIONS = 10
 
 
 class JobCalls:
-    """The extra RPCs of one HTTP request about a job. Every method raises Problem."""
+    """The extra RPCs of one HTTP request about a job. Each method raises Problem, an HTTP error, if its RPC fails."""
 
     def __init__(self, calls: LocalCalls, context: CallContext) -> None:
         self._calls = calls
@@ -37,8 +37,8 @@ class JobCalls:
         """
         is_update = isinstance(message, job_pb2.UpdateJobRequest)
         current = (await self._get(job_pb2.GetJobRequest(id=job_id, read=job_pb2.ReadOptions(linearizable=True)))).etag
-        # A repeated update has a stale etag, because its first copy changed the job. The service recognizes the repeat
-        # by its request id, so it is not refused here.
+        # A retried update has a stale etag if the first attempt already changed the job. It is not refused here: the
+        # service recognizes a retry by its request id, and checks the etag of any other update itself.
         may_be_repeat = is_update and message.request_id and etags[0].isalnum()
         if current not in etags and not may_be_repeat:
             raise problem_of_error(EtagMismatch())

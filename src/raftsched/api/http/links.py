@@ -8,7 +8,8 @@ from aiohttp import web
 def external_path(request: web.Request, path: str) -> str:
     """Prepends the prefixes in X-Forwarded-Prefix to the path. Each proxy of a chain may have added one."""
     stated = "/".join(request.headers.getall("X-Forwarded-Prefix", ())).replace(",", "/")
-    # Empty segments are dropped and backslashes are escaped, so that the result cannot point to another host.
+    # The header is untrusted. A path that starts with "//" or "/\" would point to another host, so empty segments are
+    # dropped and backslashes are escaped.
     segments = filter(None, map(str.strip, stated.split("/")))
     return "".join("/" + quote(one, safe="%:@!$&'()*+=", errors="replace") for one in segments) + path
 

@@ -43,9 +43,11 @@ def open_listener(config: NodeConfig, tls: ssl.SSLContext | None = None) -> List
 
 
 def _bind_default(config: NodeConfig) -> socket.socket:
-    """Binds the default port on loopback, or any free port if the default is taken or belongs to a cluster member.
+    """Binds the default HTTP port on loopback: the node's gRPC port plus DEFAULT_PORT_DISTANCE.
 
-    The operator did not ask for this port, so it must not prevent this node or another member from starting.
+    Binds any free port instead if that one is in use, or is a cluster member's port. The operator did not ask for the
+    default port, so a conflict must not prevent this node from starting, nor a member on the same machine that starts
+    later.
     """
     port = split_address(config.listen)[1] + DEFAULT_PORT_DISTANCE
     of_members = {split(address)[1] for address in config.peers.values() for split in (split_address, peer_address)}

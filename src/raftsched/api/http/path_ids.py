@@ -1,5 +1,7 @@
-"""Decides whether a path identifies its job or workflow by id or by name, and checks an id against the call's
-namespace.
+"""Decides whether a REST path identifies its job or workflow by id or by name.
+
+Digits can be either, since a job may be named "42". The query parameter `by=id` or `by=name` says which. If the query
+has a `namespace`, an id must belong to it.
 """
 
 import re
@@ -27,7 +29,8 @@ from raftsched.store.jobs.declarations import find_workflow
 from raftsched.v1 import job_pb2
 
 _ID_MAX_DIGITS = len(str(keys.MAX_ID))
-# Where a change is refused because of one of these parameters, a read uses the id and gets a warning.
+# A write is refused if its digits are ambiguous, or if its id is outside the given namespace. A GET instead uses the
+# id, and gets one of these warnings, by the query parameter concerned.
 _READ_WARNINGS = {
     "by": "by: the digits in the path are read as an id but are also a name; choose with ?by=id or ?by=name",
     "namespace": "namespace: is ignored because the id in the path belongs to another namespace",
@@ -40,7 +43,7 @@ async def id_in_path(
     """Returns the id that the path segment `word` gives, or None if it is a name.
 
     `caller_namespace` is the only namespace in which the caller has a role, or "" for all. The result reveals nothing
-    about other namespaces. Raises Problem, PermissionDenied, and the errors of a linearizable read.
+    about other namespaces. Raises Problem (an HTTP error), PermissionDenied, and the errors of a linearizable read.
     """
     by, namespace = request.query.get("by"), request.query.get("namespace", "")
     if caller_namespace and namespace not in ("", caller_namespace):

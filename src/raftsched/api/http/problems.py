@@ -1,4 +1,7 @@
-"""Represents errors as HTTP problem details (RFC 9457), with the same reasons as the gRPC API."""
+"""Represents errors as HTTP problem details (RFC 9457).
+
+Each error has a *reason*, a stable name such as JOB_NOT_FOUND, which is the same as in the gRPC API.
+"""
 
 import json
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,7 @@
-"""Builds the request message of an RPC from the path, query, headers and body of an HTTP request."""
+"""Builds the request message of an RPC from the path, query, headers and body of an HTTP request.
+
+Invalid input raises `Problem`, which becomes an HTTP error response.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -48,7 +51,7 @@ def request_message(
     if isinstance(message, job_pb2.UpdateJobRequest):
         message.update_mask.paths.extend(_changed_fields(document))
     if route is ALL_EXECUTIONS:
-        # The service requires either a job id or a filter, which may be empty.
+        # ListExecutions requires either a job id or a filter. An empty filter lists the executions of all jobs.
         message.filter.SetInParent()
     return message
 
@@ -92,7 +95,8 @@ def _read_query(message: Any, route: Route, request: web.Request) -> None:
 
 def _read_headers(message: Any, route: Route, request: web.Request) -> None:
     if route.takes("after_index") and (last := request.headers.get("Last-Event-ID")):
-        # A reconnecting browser sends its original URL again, so the header overrides the parameter.
+        # A browser that reconnects to an event stream sends its original URL again, with the old `after_index`. The
+        # header has the position that it has reached, so it overrides the parameter.
         message.ClearField("after_index")
         set_path(message, fields_along(message.DESCRIPTOR, "after_index"), last, ("Last-Event-ID",))
     header = HEADER_OF_FIELD["request_id"]

@@ -41,7 +41,7 @@ class Route:
 
     @property
     def needs_write_role(self) -> bool:
-        """Whether the call needs more than the viewer role, which the HTTP port's read token has."""
+        """Whether the call needs more than the viewer role, and so is closed to the HTTP port's read-only token."""
         return ROLE_VIEWER not in self.rule.roles
 
     @property
@@ -61,14 +61,14 @@ class Route:
 
     @cached_property
     def path(self) -> str:
-        """The template as it is documented, without field names."""
+        """The template as it is documented, without field names: "{job_id=id}" becomes "{job_id}"."""
         return _VARIABLE.sub(r"{\1}", self.template)
 
     @cached_property
     def pattern(self) -> re.Pattern[str]:
-        """A pattern for the path while it is still percent-encoded, so that names may contain slashes.
+        """A pattern for the path while it is still percent-encoded, so that a name may contain a slash, as "%2F".
 
-        Variables may contain plain colons too, because proxies decode them.
+        A variable may also contain a plain colon, because some proxies decode "%3A" before they forward the path.
         """
         return re.compile(_VARIABLE.sub(r"(?P<\1>[^/]+)", self.template) + "/?")
 
@@ -96,7 +96,7 @@ class Route:
 
     @cached_property
     def keys_in_path(self) -> set[str]:
-        """The JSON keys of the request that the path sets, or that conflict with the path."""
+        """The request's JSON keys that a path variable sets, or that would identify the resource a second time."""
         taken = [self.name_field]
         for *_, field in self.variables.values():
             taken += field.containing_oneof.fields if field.containing_oneof else [field]
@@ -109,7 +109,10 @@ class Route:
 
     @cached_property
     def name_field(self) -> Field | None:
-        """The request's JobName field for such a name, or None if the RPC has none."""
+        """The request's JobName field, which receives `id_or_name` if it is a name.
+
+        None if the RPC has no such field.
+        """
         fields = self.method.input_type.fields if self.id_or_name else ()
         return next((field for field in fields if field.message_type and field.message_type.name == "JobName"), None)
 

@@ -119,7 +119,10 @@ EXCLUDED = {"Worker.Connect": "A worker's session is a stream in both directions
 
 
 def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:
-    """Returns the route and the values of its variables. Raises Problem."""
+    """Returns the route and the values of its variables.
+
+    Raises Problem, with HTTP status 404 or 405, if none matches.
+    """
     for route in ROUTES:
         takes_verb = route.verb == verb or (
             verb == "HEAD" and route.verb == "GET" and not route.method.server_streaming
@@ -131,9 +134,10 @@ def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:
 
 
 def refuse_other_verb(route: Route, raw_path: str) -> None:
-    """Raises 405 for a call such as GET /api/jobs/1:pause, or 404 for an unknown custom verb.
+    """Raises 405 for a call such as GET /api/jobs/1:pause, which needs POST, or 404 if the suffix is unknown.
 
-    Such a path first matches as a job named "1:pause". Call this function after that lookup has found no job.
+    Names may contain colons, so such a path first matches the route that gets a job named "1:pause". Call this function
+    after that lookup has found no job.
     """
     if route.matches_without_colons(raw_path):
         return

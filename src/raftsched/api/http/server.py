@@ -32,8 +32,8 @@ from raftsched.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
 
-# Paths with these prefixes are subject to access control, and are closed to other sites. The other paths serve no
-# cluster data.
+# Paths with these prefixes are subject to access control, and may not be called from other sites' pages. The other
+# paths serve no cluster data.
 GUARDED = ("/api/", "/metrics")
 # These paths skip the check of the Host header, because load balancers send arbitrary values.
 PROBES = ("/healthz", "/readyz")
@@ -145,7 +145,8 @@ class HttpServer:
 
     async def _scrape(self, request: web.Request) -> web.Response:
         await self._access.admit(METRICS, request)
-        # Prometheus and compatible agents send this header, which identifies a client that scrapes repeatedly.
+        # Prometheus and compatible agents send this header. Such a client scrapes repeatedly, so the node remembers
+        # which series it has seen, and reports each new series as 0 at first (see api/metrics/scrapers.py).
         repeats = "X-Prometheus-Scrape-Timeout-Seconds" in request.headers
         scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
         return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})
@@ -159,7 +160,8 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 
 def _error_response(request: web.Request, problem: Problem) -> web.Response:
-    # The interceptor logs the services' errors, but never sees a request that the HTTP port denies access.
+    # The gRPC interceptor logs failed calls, but never sees a request that the HTTP port itself rejects with 401 or
+    # 403. Those are therefore logged here at the higher level.
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}
     access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)

@@ -1,4 +1,8 @@
-"""Serves the streaming RPCs: the backup as a download, and the change feed as server-sent events."""
+"""Serves the streaming RPCs over HTTP: Backup as a download, and WatchEvents as server-sent events.
+
+WatchEvents reports, in order and in batches, what happens to jobs and executions. A `Problem` is the exception that
+becomes an HTTP error response.
+"""
 
 import asyncio
 from collections.abc import Mapping
@@ -17,7 +21,8 @@ from raftsched.model.errors import TooManyRequests
 from raftsched.store.files.backup_file import stated_bytes
 from raftsched.v1 import cluster_pb2, event_pb2
 
-# Event streams stay open indefinitely, so they may use only half of the connections.
+# Event streams stay open indefinitely, so they may use only half of the HTTP port's connections. The rest remain for
+# other calls.
 MAX_EVENT_STREAMS = MAX_CONNECTIONS // 2
 _SHARED_BATCHES = 16
 
@@ -51,8 +56,8 @@ async def send_backup(
 
     async def send_piece(piece: cluster_pb2.BackupResponse) -> None:
         if not stream.response.prepared:
-            # In HTTP/1.0, which nginx uses towards its upstreams, only Content-Length distinguishes a broken connection
-            # from the end.
+            # nginx talks HTTP/1.0 to its backends by default, which has no chunked encoding. Only Content-Length then
+            # lets it distinguish a truncated backup from a complete one.
             stream.response.content_length = stated_bytes(piece.data)
         await stream.send(piece.data)
 

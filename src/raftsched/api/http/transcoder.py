@@ -43,8 +43,8 @@ class Transcoder:
         self._access = access
         self._bodies = bodies.Bodies()
         self._in_flight: set[object] = set()
-        # Parsing and writing have one thread each. So only one large document is parsed at a time, and a large request
-        # does not delay the responses of lists.
+        # Parsing requests and serializing responses have one thread each. So only one large document is parsed at a
+        # time, and a large request does not delay large responses.
         self._reader = ThreadPoolExecutor(1, "http-reader")
         self._writer = ThreadPoolExecutor(1, "http-writer")
         self._events = EventStreams(calls, self._writer)
@@ -54,7 +54,7 @@ class Transcoder:
             thread.shutdown(wait=False, cancel_futures=True)
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
-        """Serves one request. Raises Problem."""
+        """Serves one request. Raises Problem, which the server turns into an HTTP error response."""
         route, variables = find_route(request.method, request.rel_url.raw_path)
         grant = (await self._access.preview(grpc_path(route.method), request)).binding
         max_bytes = bodies.MAX_BATCH_BYTES if grpc_path(route.method) in MAX_REQUEST_BYTES else bodies.MAX_BYTES
@@ -97,9 +97,9 @@ class Transcoder:
 
     @contextmanager
     def _refusing_duplicates(self, request: web.Request, body: bytes, caller_namespace: str) -> Iterator[None]:
-        """Refuses a duplicate of a request that is still in flight on this node.
+        """Refuses a request while an identical one, with the same Idempotency-Key, is still in flight on this node.
 
-        A duplicate on another node waits instead.
+        A duplicate that goes to another node is not refused. The state machine recognizes it there as a retry.
         """
         key = request.headers.get("Idempotency-Key") if request.method != "GET" else None
         identity = (key.strip('"'), request.method, request.raw_path, body, caller_namespace) if key else object()
@@ -116,7 +116,8 @@ class Transcoder:
 async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
     """Resolves the job in the path, and checks If-Match.
 
-    A name is passed to the RPC as a name, not as an id, because it also covers the replaced jobs that had it.
+    The RPC still receives a name as a name, not as the resolved id. A list by name also covers the earlier jobs that
+    had the name and were replaced.
     """
     etags = wanted_etags(request)
     if route.name_field and not etags:

@@ -50,7 +50,8 @@ def has_more_values(data: bytes, most: int) -> bool:
 def serialize(value: Any, *, split_depth: int = 0) -> bytes:
     """Returns compact JSON in UTF-8.
 
-    Containers down to `split_depth` are encoded item by item, so that other threads can take the GIL in between.
+    The standard encoder holds the GIL for a whole call. So lists and objects down to the nesting depth `split_depth`
+    are encoded item by item, which lets other threads run in between.
     """
     # A lone surrogate is written as the escape sequence that it was parsed from.
     return _text(value, split_depth).encode(errors="backslashreplace")
@@ -101,7 +102,8 @@ def _constant(text: str) -> NoReturn:
     raise ValueError(f"JSON has no {text}")
 
 
-# The hooks are Python functions, so a long parse in a thread releases the GIL to the event loop now and then.
+# The hooks are Python functions, and the interpreter can switch threads while one runs. A long parse on a thread
+# therefore does not hold the GIL throughout, and does not block the event loop.
 _DECODER = json.JSONDecoder(
     object_pairs_hook=_object, parse_float=_fraction, parse_int=_whole, parse_constant=_constant
 )

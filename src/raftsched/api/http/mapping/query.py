@@ -24,7 +24,7 @@ def parameters_of(message_type: Any) -> Mapping[str, Field]:
 
 
 def query_document(known: Mapping[str, Field], parameters: Iterable[tuple[str, str]]) -> dict[str, Any]:
-    """Returns the JSON document for the parameters. Raises Problem.
+    """Returns the JSON document for the parameters. Raises Problem, an HTTP error, for an unknown or malformed one.
 
     A list is given by repeating its parameter. So is a map, with "key=value" each time.
     """

@@ -1,4 +1,7 @@
-"""Fills a protobuf request message from JSON. Every function raises Problem, located at the first invalid value."""
+"""Fills a protobuf request message from JSON.
+
+Invalid input raises `Problem`, which becomes an HTTP error response that points to the first invalid value.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -12,7 +15,8 @@ from raftsched.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import similar_keys
 
-# The services have lower limits. This bound only prevents a million "{}," from each allocating a message.
+# The services have lower limits on their lists, but see a request only after it is built. This bound keeps a small body
+# with a million empty objects from allocating a million messages first.
 MAX_OBJECTS_IN_LIST = 100_000
 
 # In protobuf, zero means unset and selects the default. But a caller who writes 0 here may mean "no retries" or "no
@@ -59,7 +63,11 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:
-    """Sets the last field of the path. A field that has two JSON keys may be set twice, but only to the same value."""
+    """Sets the field that `path`, a chain of nested fields, leads to.
+
+    Some fields have two JSON keys, such as `cron_expr` and `cron.expression`. A request may use both, but only with the
+    same value.
+    """
     if value == [] and is_list(path[-1]):
         return
     field, *deeper = path

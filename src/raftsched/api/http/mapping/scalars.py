@@ -42,8 +42,8 @@ def scalar_of(field: Field) -> Scalar | None:
     if field.enum_type:
         return _enum(field.enum_type)
     if field.name == "newest_id":
-        # This id is an upper bound, so 0 must stay "0". If it were written as null and sent back, the bound would be
-        # lost.
+        # A bulk action affects only ids up to `newest_id`, so here 0 means "nothing", not "unset". Other ids are
+        # written as null if they are 0. If a client sent that null back, the action would have no bound.
         return Scalar(ID.schema, ID.read, str)
     if field.type == field.TYPE_FIXED64 or (field.type == field.TYPE_UINT64 and _ID_NAME.fullmatch(field.name)):
         return ID

@@ -1,4 +1,8 @@
-"""Converts a response message to JSON. Every key is always present, except for the unused forms of a bytes field."""
+"""Converts a response message to JSON.
+
+Every key is always present, except for bytes fields. Such a field has three keys, for JSON, base64 and text, of which
+only those that suit the data appear.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -58,10 +62,10 @@ def _getter(field: Field, *deeper: Field) -> _Getter:
 
 
 def _id_ranges(event: event_pb2.Event) -> Any:
-    """Formats an event's id ranges.
+    """Formats the id ranges of an event, which say which jobs and executions it concerns.
 
-    When many jobs with scattered ids fire at once, each execution has its own range, and formatting those directly is
-    far cheaper than the generic path.
+    When many jobs with scattered ids fire at once, each execution has its own range. Formatting those directly is far
+    cheaper than calling `document_of` for each.
     """
     if len(event.ids) < _MANY_RANGES or not event.ids[0].execution_id:
         return [*map(document_of, event.ids)]
@@ -78,7 +82,8 @@ def _forms(key: str, data: bytes, content_type: str) -> dict[str, Any]:
         return {key: None}
     if not content_type or is_json(content_type):
         with suppress(ValueError):
-            # A null means that there is no data, so the JSON text "null" is returned as base64 and text.
+            # A null under this key would mean that there is no data. So data that is the JSON text "null" is returned
+            # as base64 and text instead.
             if (value := json_text.parse(data)) is not None:
                 return {key: value}
     forms = {f"{key}_base64": BASE64.write(data)}
