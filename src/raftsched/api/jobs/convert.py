@@ -47,7 +47,8 @@ from raftsched.v1 import job_pb2
 # changes.
 _FINGERPRINT_VERSION = b"\x02"
 # One job's header in the fingerprint: profile index, schedule index, requested time, name length, payload length,
-# number of labels.
+# number of labels. The *requested time* is a one-off's run time or an interval's start, as the request gave it. Unlike
+# the due time, it does not depend on when the request arrives.
 FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
 # The requested time of an interval without a start. No valid Timestamp is this early.
@@ -103,7 +104,8 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     before, after = _profile(stored), _profile(requested)
     names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
     if schedule == ["schedule"]:
-        # The kinds of schedule differ. That implies different defaults for these policies, so do not list them too.
+        # The kinds of schedule differ, such as one-off and cron. The overlap and catch-up policies have different
+        # defaults for each kind, so do not list them as further differences.
         names = [name for name in names if name not in _RECURRING_SETTINGS]
     names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
     if dict(stored.labels) != dict(requested.labels):
@@ -315,7 +317,8 @@ class CommandBuilder:
             known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
         if has_ended:
             self._create.schedules[known[0] - 1].has_ended = True
-            # Store the last tick before the end, so that the job keeps the interval's phase.
+            # The schedule has ended. Store its last tick before the end, so that an update which extends the schedule
+            # can continue with the same spacing and offset.
             first_ms = max(0, end_ms - 1 - (end_ms - 1 - first_ms) % every_ms)
         return known[0], asked_ms, first_ms
 

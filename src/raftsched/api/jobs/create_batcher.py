@@ -1,7 +1,8 @@
-"""Batches concurrent CreateJob calls into one command, since a command costs every node more than an extra job does.
+"""Batches concurrent CreateJob calls into one command, `CreateEach`, in which each job succeeds or fails alone.
 
-A create is submitted at once if no other create is in flight. Otherwise it waits for the create in flight, as it would
-have in the leader's queue anyway. It is then submitted together with all creates that have arrived in the meantime.
+One command with many jobs costs every node less than a command for each job. A create is submitted at once if no other
+create is in flight. Otherwise it waits for the create in flight, as it would have in the leader's queue anyway. It is
+then submitted together with all creates that have arrived in the meantime.
 """
 
 import asyncio
@@ -88,8 +89,8 @@ class CreateBatcher:
             if not one.outcome.done():
                 groups.setdefault(_group_of(one), []).append(one)
         for group in groups.values():
-            # Do not batch while the disks are full: the gate must then check each command, to accept retries and refuse
-            # new work.
+            # Do not batch while the disks are full. `CoreGate` then refuses new jobs but accepts retries of earlier
+            # requests, and it decides that for a whole command.
             if len(group) == 1 or self._gate.core.refusal_of_work() is not None:
                 _resolve(group, ())
             else:
@@ -112,9 +113,10 @@ class CreateBatcher:
 async def create_each(
     gate: CoreGate, commands: Sequence[command_pb2.Command], context: RpcContext
 ) -> Sequence[CreateResult]:
-    """Submits creates that pass `is_plain` as one CreateEach command, and returns the result and job of each.
+    """Submits creates as one CreateEach command, and returns the result and job of each.
 
-    Returns nothing if the merged command is rejected as invalid. The caller must then submit the creates one by one.
+    Each must create a one-off without a name or upstreams (`is_plain`). Returns nothing if the merged command is
+    rejected as invalid. The caller must then submit the creates one by one.
     """
     if not commands:
         return ()

@@ -1,8 +1,8 @@
 """Builds the command for a request that creates jobs, for JobService and WorkflowService.
 
 `convert.py` and `packed_batch.py` do the conversion. This module chooses between them, moves expensive conversions to a
-thread, and handles retries of requests that are no longer valid. It also merges simple creates into one CreateEach
-command.
+thread, and handles retries of requests that are no longer valid. It also merges independent creates of one job each
+into one CreateEach command.
 """
 
 import asyncio
@@ -26,7 +26,8 @@ from raftsched.v1 import job_pb2
 
 # Requests with at least this many jobs are converted on a thread, so that the event loop can still handle heartbeats.
 THREAD_FROM_JOBS = 50
-# An upper bound on the time between converting a request and applying its command.
+# An upper bound on the time between converting a request and applying its command. Only the latter time is stored with
+# a request id, so a retry is converted as of this much earlier.
 _MAX_APPLY_DELAY_MS = limits.MINUTE_MS
 
 # The size limit of a whole command, including names and labels. The margin is for the fields that the core thread adds.
@@ -45,8 +46,8 @@ def convert_request(
 ) -> command_pb2.Command:
     """Validates a create request as of `now_ms`, and returns its command. Raises InvalidField.
 
-    `naming` is the result of `resolve_upstreams`. `level` is the cluster's level; the faster conversion of batches
-    needs level 2.
+    `naming` has the job ids that upstream names in the request resolved to, which the command stores for retries (see
+    `names.py`). `level` is the cluster's level; the faster conversion of batches needs level 2.
     """
     request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)

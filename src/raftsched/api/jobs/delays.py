@@ -1,7 +1,7 @@
 """Resolves a job's relative times (`delay`, `start_delay` and `end_delay`) to absolute times.
 
-The stored job has only the absolute times. The request's fingerprint, by which retries are recognized, contains the
-delays instead. A retry therefore matches the original request however much later it arrives.
+The stored job has only the absolute times. The request's fingerprint, the hash by which retries are recognized, is
+computed from the delays instead. A retry therefore matches the original request however much later it arrives.
 """
 
 from typing import NamedTuple
@@ -77,7 +77,8 @@ def with_times(job: job_pb2.Job, now_ms: int) -> job_pb2.Job:
 def counted_from_ms(job: job_pb2.Job, stored: job_pb2.Job) -> int:
     """Returns the "now" from which the requested job's delays would lead to the stored job's times.
 
-    Falls back to the stored job's creation time if no delay has a stored counterpart.
+    For example, a `delay` of 10 minutes and a stored run time of 09:10 give 09:00. Falls back to the stored job's
+    creation time if no delay has a stored counterpart.
     """
     for field, time in (
         ("delay", stored.run_at),

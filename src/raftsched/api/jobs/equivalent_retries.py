@@ -1,8 +1,8 @@
 """Recognizes a retried create request that is equivalent to the original request, but not identical.
 
-For example, the first request said "in 10 minutes", and the retry sends the `run_at` from the first response. The
-request fingerprints then differ, and the state machine reports a conflict for the request id. The services use these
-functions to compare the retry with the jobs that were created, and treat a match as success.
+For example, the first request said "in 10 minutes", and the retry sends the `run_at` from the first response. The state
+machine compares requests by their hashes (*fingerprints*), so it reports a conflict for the request id. The services
+then use these functions to compare the retry with the jobs that were created, and treat a match as success.
 """
 
 from collections.abc import Sequence
@@ -27,8 +27,9 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
     """
     if len(jobs) != len(job_ids):
         return False
-    # A 0.1.0 node does not support delays, so the client converted them to absolute times. It used its own clock,
-    # possibly several retries earlier, so allow some slack.
+    # If the jobs were created at cluster level 1, the first request may have gone to a node of release 0.1.0, which
+    # does not support delays. The client then converted the delays to absolute times, by its own clock and possibly
+    # several retries earlier. So the stored times may be off by up to a minute.
     slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_job(view, job_id)
@@ -66,8 +67,9 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     asked_ms = delays.counted_from_ms(job, stored)
     is_past_start = record.row.last_execution or not job.start_delay.ToMilliseconds()
     if slack_ms and stored.HasField("interval") and is_past_start and not job.HasField("end_delay"):
-        # The start was inferred from the next tick, which may have advanced since. Go back by whole intervals to the
-        # creation time.
+        # An interval's start is not stored, so `asked_ms`, the time of the first request, was inferred from the job's
+        # next tick. That tick advances as the job runs. Go back by whole intervals to the time nearest the job's
+        # creation.
         every_ms = stored.interval.every.ToMilliseconds()
         asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
     if abs(asked_ms - record.row.created_ms) > slack_ms:
@@ -77,8 +79,9 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
         return False
     if timed.HasField("run_at"):
         run_at_ms = timestamp_ms(timed.run_at, "run_at")
-        # A time in the past was stored as "now". The fingerprint would normally match such a retry, but differs here
-        # because other jobs in the request have delays.
+        # A `run_at` in the past was stored as the creation time, so it matches too. An identical retry normally has the
+        # same fingerprint and never gets here. It does get here if another job in the request has a delay, which the
+        # client had converted for the first request.
         return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
     if timed.interval.HasField("start"):
         return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)

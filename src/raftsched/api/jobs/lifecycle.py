@@ -27,8 +27,8 @@ from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
 
-# An update is a read-modify-write. If the caller gave no etag, it is attempted up to this many times when the job
-# changes concurrently.
+# An update is a read-modify-write. If the job changes in between, the update is repeated, up to this many times. A
+# caller that passed the job's etag, to update only that version, gets an error instead.
 UPDATE_ROUNDS = 20
 
 
@@ -92,7 +92,11 @@ class JobLifecycle:
     async def _update(
         self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
     ) -> command_pb2.UpdateJob | None:
-        """Calls `update_command` with the job's calendars, on a thread if computing ticks may be slow."""
+        """Builds the command for an update, or returns None if nothing changes.
+
+        `tick_ms` is the stored job's next tick. Runs on a thread if the schedule has calendars or exclusions, which can
+        make computing ticks slow.
+        """
         jobs = (stored, request.job)
 
         def make() -> command_pb2.UpdateJob | None:
@@ -170,11 +174,12 @@ def single_job_field(field: str) -> str:
 
 
 async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobRequest, context: RpcContext) -> str:
-    """Returns the content type for a trigger's payload, or "" to use the job's content type.
+    """Returns the content type for the payload that a trigger supplies, or "" to use the job's content type.
 
-    A stated `content_type` always wins. An SDK may instead send the `derived_content_type` of the value that it
-    encoded, which is used only if the job's own type does not suit the payload. The request's job name must already be
-    resolved to an id. Raises InvalidField and NodeTooOld.
+    A stated `content_type` always wins. An SDK may instead send `derived_content_type`, JSON or plain text, according
+    to how it encoded the value. That is used only if the job's own type does not suit the payload, as with a JSON job
+    and a text that is not JSON. The request's job name must already be resolved to an id. Raises InvalidField, and
+    NodeTooOld for a `content_type` below cluster level 3.
     """
     if request.content_type:
         if not request.HasField("payload"):

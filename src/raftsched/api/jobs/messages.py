@@ -114,7 +114,7 @@ def job_message(record: JobRecord) -> job_pb2.Job:
 
 
 def comparable_message(record: JobRecord) -> job_pb2.Job:
-    """Returns the Job without the fields that are derived from its schedule, for comparing two versions of it."""
+    """Returns the Job without the fields that are derived from its schedule, for comparing two versions of a job."""
     job = job_message(record)
     job.ClearField("next_run_time")
     job.ClearField("cron_words")

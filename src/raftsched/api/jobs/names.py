@@ -1,8 +1,8 @@
 """Resolves the job names in a request to job ids.
 
-A name refers to its current job: the newest job that took the name, whatever that job's state. A name can pass to a
-successor between a request and its retry. A write with a request id therefore carries a `Naming` message, which makes
-the state machine store the resolved ids. A retry reuses those ids, and so acts on the same jobs.
+A name refers to its current job: the newest job that took the name, whatever that job's state. Another job can take the
+name between a request and its retry. A write with a request id therefore carries a `Naming` message, which makes the
+state machine store the resolved ids. A retry reuses those ids, and so acts on the same jobs.
 """
 
 import asyncio
@@ -72,7 +72,7 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
         raise InvalidField("give either the job's id or its name", field=field)
     name = checked_name(getattr(request, field), field)
     ids, naming = await _look_up(gate, request, {name: ""}, context)
-    # Authorize again: the name may have passed to another job since the guard checked it.
+    # Authorize again: another job, in another queue, may have taken the name since the call was authorized.
     await require_queues(context, lambda _view: ids.values())
     request.ClearField(field)
     setattr(id_message, id_field, ids[name])

@@ -1,6 +1,8 @@
 """Validates the job settings that decide which occurrences run: overlap policy, catch-up policy and start deadline.
 
-`settings.py` calls this while it builds the job's profile, the stored set of settings that similar jobs share.
+The overlap policy applies when an earlier run is still unfinished, and the catch-up policy to missed ticks. The start
+deadline says how late an occurrence may still start. `settings.py` calls this while it builds the job's profile, the
+stored set of settings that similar jobs share.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -22,9 +24,9 @@ def overlap_policy(job: job_pb2.Job) -> int:
 
 
 def set_occurrences(profile: command_pb2.Profile, job: job_pb2.Job, kind: JobKind) -> None:
-    """Validates the policies, and sets them in a profile that `set_from_table` has already filled.
+    """Validates the policies, and sets them in the profile. Raises InvalidField.
 
-    Raises InvalidField.
+    The profile must already have the numeric settings, such as `overlap_limit`, which `set_from_table` stores.
     """
     if kind is JobKind.ONE_OFF:
         profile.overlap, profile.catch_up = _ALLOW, _LATEST

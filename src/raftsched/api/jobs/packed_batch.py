@@ -1,9 +1,10 @@
 """The fast path for converting a BatchCreateJobs request: column by column instead of job by job.
 
-It is several times faster than `convert.py`, and must produce a command with the same fingerprint and effect. It needs
-cluster level 2. The fields that typically differ between jobs (name, payload, labels, tenant and concurrency key) are
-extracted into columns. The remaining bytes of a job, its *rest*, are usually the same for many jobs, so each distinct
-rest is decoded and validated only once.
+It is several times faster than `convert.py`, and must produce a command with the same effect and the same fingerprint,
+the hash by which a retry is recognized. It needs cluster level 2. The fields that typically differ between jobs (name,
+payload, labels, tenant and concurrency key) are extracted into columns. The remaining bytes of a job, its *rest*, are
+usually the same for many jobs, so each distinct rest is decoded and validated only once. A rest's settings give a
+*profile template*: the job's profile without its tenant and concurrency key.
 """
 
 from collections import defaultdict, deque
@@ -44,8 +45,8 @@ def packed_command(
 ) -> command_pb2.Command | None:
     """Returns the command for a batch, or None if the caller must fall back to `create_jobs_command`.
 
-    That is the case if a job has dependencies or a hashed cron field (`H`), or if the batch is invalid. The job-by-job
-    conversion then reports the first error.
+    That is the case if a job has dependencies or an `H` in its cron expression (a value derived from the job's name),
+    or if the batch is invalid. The job-by-job conversion then reports the first error.
     """
     builder = _PackedBuilder(now_ms, find)
     try:
@@ -67,8 +68,8 @@ class _PackedBuilder(CommandBuilder):
         refuse_own_unknown_fields(request)
         serialized = request.SerializeToString()
         if len(serialized) > limits.BATCH_MAX_BYTES:
-            # Check the request's size. The command stores each label key only once, so a small command could expand to
-            # very large rows.
+            # Bound the request's size, not only the command's. The command has each label key only once, but every
+            # job's row stores it again, so a small command could expand to very large rows.
             raise _NeedsPlainPathError
         jobs, packed = BatchParts.FromString(serialized).jobs[:], self._create.packed
         label_counts, label_prints = self._add_label_columns(jobs)
@@ -97,7 +98,8 @@ class _PackedBuilder(CommandBuilder):
     def _add_label_columns(self, jobs: Sequence[JobParts]) -> tuple[list[int], list[bytes]]:
         """Adds one column for each label key.
 
-        Returns each job's number of labels, and its labels' fingerprint bytes.
+        Returns two lists with an item for each job: its number of labels, and the bytes that they add to the
+        fingerprint.
         """
         counts, prints = [0] * len(jobs), [b""] * len(jobs)
         by_key: defaultdict[str, dict[int, str]] = defaultdict(dict)
@@ -120,8 +122,10 @@ class _PackedBuilder(CommandBuilder):
         return counts, prints
 
     def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate, int, int, int, bool]:
-        """Validates a job's rest. Returns its profile template, the three values of its Times, and whether it has a
-        delay.
+        """Validates a job's rest.
+
+        Returns its profile template, its schedule's index in the command, the run or start time as requested (for the
+        fingerprint), its due time, and whether it has a `delay`.
 
         The settings and the schedule are cached separately, since a batch has far fewer of each than combinations of
         both.
@@ -163,7 +167,8 @@ def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> 
 def _parse_strictly(serialized: bytes, has_concurrency_key: bool) -> job_pb2.Job:
     """Parses a job, and raises _NeedsPlainPathError if it has unknown fields.
 
-    Sets a placeholder concurrency key if needed.
+    The real concurrency key was moved into its column. With `has_concurrency_key`, a placeholder is set instead,
+    because `concurrency_limit` is valid only with a key.
     """
     job = job_pb2.Job.FromString(serialized)
     job.DiscardUnknownFields()

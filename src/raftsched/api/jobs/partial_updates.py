@@ -118,10 +118,11 @@ def _every_ms(given: job_pb2.Cron | job_pb2.Interval, parts: set[str]) -> int | 
 def _keep_start(
     merged: job_pb2.Cron | job_pb2.Interval, before: job_pb2.Interval, tick_ms: int, now_ms: int, *, is_unset: bool
 ) -> None:
-    """Sets `merged.start` so that the update keeps the stored interval's phase, or its start if that is still ahead.
+    """Sets `merged.start` so that an update of the stored interval `before` does not move the job's ticks by accident.
 
-    An interval's start is not stored, so its next tick `tick_ms` is used instead. `is_unset` says that the update
-    clears the start; a job that was waiting for a later start then begins now.
+    An interval's start is not stored, so the job's next tick `tick_ms` becomes the start. That happens if the
+    interval's length is unchanged, or if the job is still waiting for a later start. `is_unset` says that the update
+    clears the start; a job that was waiting for a later start then begins as if it had been created now.
     """
     every_ms = before.every.ToMilliseconds()
     is_to_come = tick_ms > now_ms + every_ms

@@ -51,8 +51,8 @@ from raftsched.v1 import job_pb2, job_pb2_grpc
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
 # BulkCreateJobs yields to the event loop after this many requests, which take a millisecond or two.
 _BULK_YIELD_EVERY = 50
-# How often a cancel asks workers about the same execution. The execution may be leased to another worker between the
-# query and the response.
+# How often a cancel asks workers to drop the same execution. Once one worker has dropped it, it may be leased to
+# another before the cancel is applied.
 CANCEL_ROUNDS = 4
 
 
@@ -188,7 +188,11 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     def _repeated(
         self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
     ) -> tuple[JobsCreated, JobRecord | None] | None:
-        """Returns the original result if the request is an equivalent retry, or None if it describes different jobs."""
+        """Returns the original result if the request reuses a request id and describes the jobs that the id created.
+
+        Such a retry may differ in form, for example by giving `run_at` in place of `delay`. Returns None for different
+        jobs.
+        """
         created = JobsCreated(conflict.job_ids, existed=True)
         with self._core.store.read() as view:
             return (created, read_created(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
@@ -203,13 +207,13 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def _create_together(
         self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
     ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
-        """Submits as many of a bulk's requests as possible together, and returns their outcomes by position.
+        """Submits the requests of a BulkCreateJobs call together, and returns their outcomes by position.
 
-        A request is missing from the result if it needs the full CreateJob path:
+        A request is missing from the result if the caller must handle it like a separate CreateJob call:
 
         * Its schedule has exclusions or calendars, or it gives upstreams by name.
         * It is invalid now, but may be a retry of a request that was valid.
-        * It differs from the first request with its request id.
+        * Its request id was used before, by a request that was not identical.
         * It is a retry, and its job has been removed since.
         """
         now_ms = self._wall_ms()
@@ -298,7 +302,8 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
         """Cancels a job, and returns it afterwards. Raises JobRunning if a handler may have started.
 
-        For each leased execution, this asks the worker to drop it, and then submits the command again.
+        For each leased execution, this asks the worker to drop it without running it, and then submits the command
+        again.
         """
         job_id = command.cancel_job.job
         leases: Counter[int] = Counter()

@@ -25,7 +25,10 @@ _NEWEST_LEVEL = max(setting.level for setting in SETTINGS)
 
 
 def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind: JobKind) -> None:
-    """Validates the fields in `given` against the table, and stores those that have bounds. Raises InvalidField."""
+    """Validates the fields in `given` against the table. Raises InvalidField.
+
+    The settings for which the table has bounds are also stored in `profile`. The caller stores the others.
+    """
     for setting in _CHECKED:
         if setting.name not in given:
             continue

@@ -1,7 +1,8 @@
 """Builds the command for UpdateJob.
 
 The fields in the update mask are copied into the stored job, and the result is validated like a new job. The command
-carries the stored job's etag, so it is rejected if the job changes in the meantime.
+carries the stored job's etag, a version that changes with its settings, so it is rejected if the job changes in the
+meantime.
 """
 
 from google.protobuf.duration_pb2 import Duration
@@ -67,8 +68,8 @@ def update_command(
     for name in names:
         _copy(request.job, wanted, name)
     if "overlap_limit" not in names and overlap_policy(wanted) != overlap_policy(stored):
-        # Do not carry the limit over to another policy: it counts different things under each, and QUEUE has its own
-        # default.
+        # Do not carry `overlap_limit` over to another overlap policy. It limits waiting occurrences under QUEUE and
+        # unfinished executions under ALLOW, and the two have different defaults.
         wanted.ClearField("overlap_limit")
     if "concurrency_limit" not in names and not wanted.concurrency_key:
         wanted.ClearField("concurrency_limit")
@@ -156,7 +157,7 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
 
 
 def _is_same_interval(stored: job_pb2.Job, wanted: job_pb2.Job) -> bool:
-    """Whether both jobs have the same interval and the update gives no start, so that the job keeps its phase.
+    """Whether both jobs have the same interval and the update gives no start, so that the job's ticks must not move.
 
     Cron schedules need no such check, because the state machine detects an unchanged one.
     """
@@ -202,6 +203,7 @@ def _set_placeholder_schedule(job: job_pb2.Job, now_ms: int) -> None:
     if kind == "run_at":
         job.run_at.FromMilliseconds(now_ms)
     elif kind in ("cron", "interval"):
-        # Keep an interval's length, because `catch_up_interval` is validated against it.
+        # Keep an interval's length, because `catch_up_interval`, the time between the runs of missed ticks, must be
+        # shorter.
         every = job.interval.every if kind == "interval" else Duration(seconds=limits.INTERVAL_MAX_MS // 1000)
         job.interval.CopyFrom(job_pb2.Interval(every=every))
