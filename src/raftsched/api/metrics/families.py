@@ -1,4 +1,8 @@
-"""Helpers that build prometheus_client metric families, with the `raftsched_` prefix, from plain values and Series."""
+"""Helpers that build prometheus_client metric families, with the `raftsched_` prefix.
+
+Gauges take plain numbers. Counters and histograms take `Series` (model/meters.py), the values recorded for one set of
+labels.
+"""
 
 import heapq
 from collections.abc import Mapping, Sequence
@@ -43,7 +47,10 @@ def histograms(name: str, text: str, labels: Sequence[str], values: Mapping[Labe
 
 
 def largest(counts: Mapping[str, int], limit: int, total: int) -> dict[Labels, float]:
-    """Bounds label cardinality: keeps the `limit` largest counts by name, and puts the rest of `total` under OTHER."""
+    """Bounds label cardinality: keeps the `limit` largest counts, each labelled with its name.
+
+    The rest of `total` gets the label "other".
+    """
     named = {name: counts[name] for name in heapq.nlargest(limit, counts, counts.__getitem__) if name != OTHER}
     if rest := total - sum(named.values()):
         named[OTHER] = rest
