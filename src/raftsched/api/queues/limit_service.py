@@ -48,8 +48,8 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
         now = await self._gate.read(read_view, job_pb2.ReadOptions(), context)
-        # This is a retry, so return the limit as it is now. If it has been deleted since, return only its scope and
-        # name.
+        # This is a retry of a request that was already applied, so return the limit as it is now. If it has been
+        # deleted since, return only its scope and name.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.response_index)
 
@@ -152,8 +152,8 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
 def _token(view: View, last: LimitRecord) -> str:
     """Returns the page token that continues after `last`.
 
-    At cluster level 1, the token has the numeric id of the limit's name. From level 2 on it has the name itself,
-    because deleting the limit between two pages may remove that id.
+    At cluster level 1, the token has the number under which the limit's name is stored. From level 2 on it has the name
+    itself, because that number may be freed if the limit is deleted between two pages.
     """
     if level_of(view) < levels.LEVEL_2:
         return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)

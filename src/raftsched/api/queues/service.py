@@ -203,5 +203,5 @@ def _step_message(start_ms: int, one: Figures) -> queue_pb2.QueueHistoryStep:
 
 
 def rates_message(per_s: Sequence[float]) -> queue_pb2.QueueRates:
-    """Converts a sequence of rates per second, indexed by Flow, to a QueueRates message."""
+    """Converts rates of executions per second, in the order ready, leased, succeeded and failed, to a QueueRates."""
     return queue_pb2.QueueRates(**{f"{flow.name.lower()}_per_s": round(per_s[flow], 3) for flow in Flow})
