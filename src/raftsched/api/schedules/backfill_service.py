@@ -1,7 +1,7 @@
 """BackfillService: previews, creates, lists and cancels backfills.
 
 A backfill runs a recurring job for the ticks in a past time range. This service computes those ticks from the job's
-schedule and puts them into the command. The state machine then fires them in order, at the backfill's pace.
+schedule and puts them into the command. The state machine then fires them in order, one at a time.
 """
 
 import asyncio

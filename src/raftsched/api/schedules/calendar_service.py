@@ -1,7 +1,7 @@
 """CalendarService: stores, reads and deletes calendars.
 
-A calendar is a named set of days and time windows. A cron schedule that uses it either skips the ticks inside the
-calendar, or moves them to the next open day.
+A calendar is a named set of days and time windows, such as holidays. A cron schedule that uses it either skips the
+ticks inside the calendar, or moves them to the next day that the calendar does not cover.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,8 @@
 """Adds the ticks that calendars have excluded to a page of ListOccurrences, as skipped occurrences.
 
-Such ticks are not stored, because the state machine never sees them. They are computed on each read from the job's
-current schedule and the calendars as they are now, back to the time when the job got that schedule.
+A calendar is a set of days or time windows, such as holidays, in which a cron job does not run. Excluded ticks are not
+stored, because they are removed before a schedule's ticks reach the state machine. They are computed on each read from
+the job's current schedule and the calendars as they are now, back to the time when the job got that schedule.
 """
 
 from collections.abc import Sequence
@@ -18,7 +19,8 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2
 
-# A page ends after the day or hour in which this many ticks have been evaluated. Each tick takes about 10 µs.
+# Ticks are evaluated a day at a time, or an hour at a time for a schedule with more than this many ticks a day. A page
+# ends once this many have been evaluated. Each tick takes about 10 µs.
 MAX_TICKS = 2_500
 _HOUR_MS = DAY_MS // 24
 
@@ -43,8 +45,8 @@ def with_excluded_ticks(
     until_ms = min(position.before_ms, view.state().now_ms + 1, _ticks_end_ms(job))
     from_ms = max(start_ms, since_ms + 1)
     if page.next is not None:
-        # A stored range of skipped ticks that crosses the end of this page belongs to a later page, so stop after that
-        # range.
+        # Pages go back in time, and consecutive skipped ticks are stored as one range. A range that crosses this page's
+        # oldest time is listed on a later page, so add only the ticks that are newer than that range.
         spanning = range_over(view, keys.pack_id(job.id), page.next.before_ms)
         from_ms = max(from_ms, spanning.last_ms + 1 if spanning else page.next.before_ms)
     ticks_ms: list[int] = []
@@ -64,8 +66,8 @@ def with_excluded_ticks(
         items = [item for item in items if item.scheduled_for_ms >= reached_ms]
         following = OccurrencePosition(reached_ms, position.execution)
     if len(items) > limit:
-        # Two items can have the same time: a skipped range and the backfilled run of its first tick. The next page must
-        # still include the item that is cut off.
+        # Two items can have the same time: a skipped range and the backfilled run of its first tick. If the page ends
+        # between them, the next page must start at that time again, or the second item would be lost.
         before_ms = max(items[limit - 1].scheduled_for_ms, items[limit].scheduled_for_ms + 1)
         items, following = items[:limit], OccurrencePosition(before_ms, position.execution)
     return OccurrencePage(items, following)

@@ -1,8 +1,8 @@
 """Validates jitter in mode AROUND, which can move a run to before its tick as well as after it.
 
-Such a jitter may be at most half the shortest gap between two ticks. Otherwise the windows of adjacent ticks would
-overlap. Several ticks could then be due at once when a job is created or its jitter changes, and a run's time would not
-identify its tick.
+Such a jitter may be at most half the shortest gap between two ticks. The *window* of a tick, the time range in which
+its run may be due, then does not overlap the next tick's window. If windows overlapped, several ticks could be due at
+once when a job is created or its jitter changes, and a run's time would not identify its tick.
 """
 
 from collections.abc import Sequence

@@ -40,8 +40,8 @@ def preview_changed(
 ) -> job_pb2.PreviewScheduleResponse:
     """Returns the ticks that a registered job would have after an update to `changed`.
 
-    The job's past runs count towards `max_runs`. An interval of unchanged length keeps its phase, unless the update
-    gives a start.
+    The job's past runs count towards `max_runs`. If an interval keeps its length, its ticks stay where they are, unless
+    the update gives a start.
     """
     whole = job_pb2.Job(namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler)
     whole.MergeFrom(changed)

@@ -2,7 +2,7 @@
 
 The state machine does not evaluate cron expressions or time zones. So for a cron schedule, the command that creates a
 job also carries the schedule's first ticks, which are computed here. A cron field may be *hashed* (`H`): it is replaced
-by a value derived from the job's name, to spread jobs over time.
+by a value derived from the job's name, or from its handler if it has no name, to spread jobs over time.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -62,7 +62,8 @@ def is_hashed_cron(cron: job_pb2.Cron) -> bool:
 def resolve_hashed(job: job_pb2.Job) -> None:
     """Replaces each hashed field (`H`) of the job's cron schedule by its value, in place. Raises InvalidField.
 
-    The value depends on the job's name, so call this before the name is cleared.
+    The value depends on the job's name, so the job must still have it. An update, for example, removes an unchanged
+    name from its command.
     """
     if job.WhichOneof("schedule") != "cron":
         return
@@ -100,10 +101,11 @@ def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> i
 def new_schedule(
     schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar, *, may_have_ended: bool = False
 ) -> command_pb2.NewSchedule:
-    """Returns the schedule with its recent and coming ticks, from which the state machine picks a job's first tick.
+    """Returns the schedule with its first ticks, from which the state machine picks a job's first tick.
 
-    Raises InvalidField if a cron schedule has no tick after `now_ms`. With `may_have_ended`, a schedule whose end time
-    is the only cause is accepted, and flagged as ended.
+    The ticks begin slightly before `now_ms`, because the replicated clock may lag behind this node's clock. Raises
+    InvalidField if a cron schedule has no tick after `now_ms`. With `may_have_ended`, a schedule that has none only
+    because of its end time is accepted, and flagged as ended.
     """
     new = command_pb2.NewSchedule(schedule=schedule.SerializeToString(deterministic=True))
     if schedule.every_ms:
@@ -127,15 +129,18 @@ def new_schedule(
 
 def cron_difference(stored: job_pb2.Job, requested: job_pb2.Job, namespace: str) -> list[str]:
     """Returns the names of the fields in which two cron schedules differ. Both must have passed validation before."""
-    # Use a fixed "now", so that the comparison does not depend on when it is made.
+    # Validation refuses a start or end that is too far from "now". Pass a fixed "now", so that the comparison does not
+    # depend on when it is made.
     before, after = (schedule_of_cron(job, namespace, limits.HORIZON_MS) for job in (stored, requested))
     return [name for field, name in _CRON_FIELDS.items() if getattr(before, field) != getattr(after, field)]
 
 
 def check_catch_up_interval(job: job_pb2.Job) -> None:
-    """Raises InvalidField unless `catch_up_interval` is shorter than the job's interval, so that the job can catch up.
+    """Raises InvalidField unless `catch_up_interval` is shorter than the job's interval.
 
-    Both values must already be valid on their own. Cron schedules other than `@every` are not checked.
+    `catch_up_interval` is the time between the runs of missed ticks. If it were not shorter, new ticks would arrive as
+    fast as missed ones run. Both values must already be valid on their own. Cron schedules other than `@every` are not
+    checked.
     """
     between = validate.milliseconds(job.interval.every) if job.HasField("interval") else every_ms(job.cron.expression)
     pace_ms = validate.milliseconds(job.catch_up_interval)
@@ -148,7 +153,10 @@ def check_catch_up_interval(job: job_pb2.Job) -> None:
 
 
 def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
-    """Whether any job uses a calendar. If so, make a linearizable read before `calendars_for`, to see new calendars."""
+    """Whether any job uses a calendar.
+
+    If so, the caller should make a linearizable read before `calendars_for`, to see a calendar that was just created.
+    """
     return any(job.cron.calendars for job in jobs if job.HasField("cron"))
 
 
