@@ -64,8 +64,8 @@ def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
 def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionFilter:
     """Returns a copy of a validated filter, with its job name replaced by the job's id.
 
-    The name is kept if its current job has predecessors, so that their executions match too. Raises UnknownName and
-    JobNotFound.
+    The name is kept if that job has replaced earlier jobs with the same name, so that their executions match too.
+    Raises UnknownName and JobNotFound.
     """
     _check_known(view, wanted)
     resolved = copy.deepcopy(wanted)

@@ -1,8 +1,9 @@
 """Pages through the combined history of all jobs or workflows that have had one name.
 
-When an apply replaces a job, its name passes to a successor. A list by name, such as ListOccurrences, then concatenates
-the lists of the current job and its predecessors. The page token is "ID.TOKEN": the id of the job that the list has
-reached, and the token within that job's own list. Workflows are handled in the same way.
+When `raftsched apply` replaces a job, the new job takes its name, and the old job becomes a *predecessor*. A list by
+name, such as ListOccurrences, then concatenates the lists of the current job and its predecessors. The page token is
+"ID.TOKEN": the id of the job that the list has reached, and the token within that job's own list. Workflows are handled
+in the same way.
 """
 
 import re
@@ -22,9 +23,10 @@ _TOKEN = re.compile(r"([1-9][0-9]{0,17})\.(.*)")
 
 
 def jobs_to_page(view: View, request: PagedRequest, namespace: str, name: str) -> set[int]:
-    """Returns the ids of the name's current job and predecessors. Returns no ids below cluster level 3.
+    """Returns the ids of the name's current job and predecessors.
 
-    The job at which the previous page stopped is included even if it has lost the name since.
+    The job at which the previous page stopped is included even if it has lost the name since. Below cluster level 3,
+    returns no ids, so that `page_across` lists only the current job.
     """
     if level_of(view) < levels.LEVEL_3:
         return set()

@@ -15,8 +15,9 @@ from typing import Protocol
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, PAGE_TOKEN_MAX_LENGTH
 
-# A token's layout: version, Listing, digest of the filter, position (two numbers), and then a CRC-32 of those. The CRC
-# only detects typos. A token needs no signature, because a forged token gives no extra access.
+# A token's layout: version, Listing, digest of the scope (see Paging), position (two numbers), and then a CRC-32 of
+# those. The CRC only detects typos. A token needs no signature: it only selects a position in a list that the caller
+# may read anyway.
 _TOKEN = struct.Struct(">BB8sQQ")
 _CHECKSUM = struct.Struct(">I")
 _VERSION = 1
