@@ -32,8 +32,9 @@ def create_workflow_command(
 ) -> command_pb2.Command:
     """Returns the command that atomically registers a job for each step, under the idempotency key `request_id`.
 
-    The key is scoped to the namespace of the first step's job. `now_ms` is this node's clock. For `takes_over` and
-    `may_have_ended`, see CommandBuilder. Raises InvalidField, DependencyCycle and UnknownNode, with field paths that
+    The key is scoped to the namespace of the first step's job. `now_ms` is this node's clock. `takes_over` says that
+    the workflow replaces an earlier one, whose ticks it must not run again. `may_have_ended` accepts a schedule that
+    has no tick left before its end time. Raises InvalidField, DependencyCycle and UnknownNode, with field paths that
     start with "nodes".
     """
     validate.check_request_id(request_id)
@@ -57,8 +58,8 @@ def create_workflow_command(
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
     """Validates the step names, dependencies and roots. Returns the names, and each step's upstreams by position.
 
-    Also resolves hashed cron fields (`H`) in place. All roots must tick together, so they all get the values of the
-    root whose name sorts first.
+    Also replaces each `H` in a cron expression, in place, by a value that is derived from the job's name. All roots
+    must tick together, so they all get the values of the root whose name sorts first.
     """
     if not nodes:
         raise InvalidField("at least one step is required", field="nodes")

@@ -60,7 +60,8 @@ def list_workflows(view: View, request: workflow_pb2.ListWorkflowsRequest) -> wo
 def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> workflow_pb2.ListWorkflowRunsResponse:
     """Returns one page of a workflow's runs, newest first. Raises InvalidField.
 
-    A request by name also returns the runs of the workflow's predecessors.
+    A request by name also returns the runs of the workflow's predecessors: the workflows that it replaced under that
+    name.
     """
 
     def read(workflow: int) -> tuple[list[workflow_pb2.WorkflowRun], str]:
@@ -124,7 +125,7 @@ def get_run(graph: Graph, request: workflow_pb2.GetWorkflowRunRequest) -> workfl
 def workflow_message(graph: Graph, newest: list[Run] | None = None) -> workflow_pb2.Workflow:
     """Returns the summary of a workflow.
 
-    `newest` is the result of `graph.runs(MAX_MS, 1)`, if the caller already has it.
+    `newest` has the workflow's newest run, or is empty if there is none. If it is None, that run is read here.
     """
     view = graph.view
     last = next(iter(graph.runs(keys.MAX_MS, 1) if newest is None else newest), None)

@@ -48,8 +48,9 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
             refuse_unknown_fields(request)
             command = create_workflow_command(request.nodes, request_id, now_ms, find)
             if self._core.machine.level < levels.LEVEL_2 and any(delays.has_any(node.job) for node in request.nodes):
-                # At level 1, a retry may reach a 0.1.0 node, for which the client converts delays to absolute times.
-                # That node compares only fingerprints, so fingerprint the absolute times here too.
+                # The state machine recognizes a retry by the request's hash (its fingerprint). At cluster level 1, a
+                # retry may reach a node of release 0.1.0, which does not support delays, so the client sends it
+                # absolute times. Hash the absolute times here too, so that such a retry can match.
                 timed = copy.deepcopy(request)
                 for node in timed.nodes:
                     node.job.CopyFrom(delays.with_times(node.job, now_ms))
@@ -65,7 +66,8 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
                 field="nodes",
                 limit=str(COMMAND_MAX_BYTES),
             )
-        # Count each dependency as an operation, since it costs about as much as a job.
+        # `ops` measures the command's size, to limit the work in one log entry. A dependency costs about as much as a
+        # job.
         ops = sum(1 + len(node.depends_on) for node in request.nodes)
         try:
             result = await self._gate.submit(command, context, ops=ops)
@@ -84,7 +86,10 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         )
 
     def _repeated(self, request: workflow_pb2.CreateWorkflowRequest, conflict: KeyConflict) -> JobsCreated:
-        """Returns the original result if the request is an equivalent retry. Otherwise raises IdempotencyConflict."""
+        """Returns the original result if the request reuses a request id and describes the workflow that it created.
+
+        Otherwise raises IdempotencyConflict.
+        """
         with self._core.store.read() as view:
             if describes_workflow(view, request.nodes, conflict.job_ids):
                 return JobsCreated(conflict.job_ids, existed=True)
