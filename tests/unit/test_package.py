@@ -115,7 +115,9 @@ def test_the_constraints_pin_every_dependency_of_the_tests() -> None:
     while left:
         wanted = Requirement(left.pop(0))
         name = canonicalize_name(wanted.name)
-        if name not in seen and (wanted.marker is None or wanted.marker.evaluate({"extra": ""})):
+        if name == PROJECT["name"]:
+            left += [one for extra in wanted.extras for one in PROJECT["optional-dependencies"][extra]]
+        elif name not in seen and (wanted.marker is None or wanted.marker.evaluate({"extra": ""})):
             seen.add(name)
             assert name in pins, f"add {name} to .ci/constraints.txt"
             assert pins[name] in wanted.specifier

@@ -1,7 +1,6 @@
 """Health, reflection, ports and draining, as a client sees them over a real channel."""
 
 import asyncio
-import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -15,8 +14,8 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from raftsched.api import server as server_module
 from raftsched.api.server import ApiServer, Service
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2, worker_pb2, worker_pb2_grpc
-from tests.programs import require_program
 from tests.unit.api.support import Api, LocalCore, running_api
+from tests.unit.raft.callers import make_certificate
 from tests.waiting import DEADLINE_S
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
@@ -163,7 +162,8 @@ async def test_a_port_in_use_is_an_error_that_names_it(tmp_path: Path) -> None:
 
 
 async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path: Path) -> None:
-    key, certificate = make_certificate(tmp_path)
+    files = make_certificate(tmp_path / "localhost", "DNS:localhost")
+    key, certificate = (files / "key.pem").read_bytes(), (files / "certificate.pem").read_bytes()
     core = LocalCore(tmp_path)
     credentials = grpc.ssl_server_credentials([(key, certificate)])
     server = ApiServer(core, listen="localhost:0", credentials=credentials)
@@ -178,25 +178,6 @@ async def test_with_a_certificate_only_encrypted_connections_are_served(tmp_path
     assert caught.value.code() in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED}
     await server.drain(0)
     core.machine.close()
-
-
-def make_certificate(directory: Path) -> tuple[bytes, bytes]:
-    """Creates a key and a self-signed certificate for localhost."""
-    key, certificate = directory / "key.pem", directory / "certificate.pem"
-    command = [
-        require_program("openssl"),
-        "req",
-        "-x509",
-        "-newkey",
-        "ec",
-        "-pkeyopt",
-        "ec_paramgen_curve:prime256v1",
-        "-nodes",
-    ]
-    command += ["-keyout", str(key), "-out", str(certificate), "-days", "2"]
-    command += ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
-    subprocess.run(command, check=True, capture_output=True)
-    return key.read_bytes(), certificate.read_bytes()
 
 
 async def test_a_message_beyond_the_limit_is_refused_and_the_server_lives(api: Api) -> None:
