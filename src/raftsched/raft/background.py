@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from raftsched.model.meters import Series
 
-# If the last piece of work took less than this, the next one is expected to be quick too.
+# If the last piece of work took less than this, the next one is expected to be quick too, and may run inline.
 QUICK_S = 0.002
 
 T = TypeVar("T")
@@ -42,8 +42,8 @@ class ThreadBackground:
     """Runs work in order on one worker thread.
 
     The worker calls `wake` after each piece of work, so that the core thread returns from its wait and calls `poll`.
-    While work is quick and `may_wait()` is true, `submit` runs the work inline instead, because switching threads costs
-    tenths of a millisecond. The time that each piece takes is recorded in `durations`.
+    While work is quick, and `may_wait()` says that the core thread may block, `submit` runs the work inline instead,
+    because switching threads costs tenths of a millisecond. The histogram `durations` records each piece's duration.
 
     Invariant: work runs inline only while `_in_flight` is 0, so it never overtakes queued work.
     """

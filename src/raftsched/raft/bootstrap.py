@@ -1,9 +1,12 @@
 """Decides whether a node with an empty disk may bootstrap a new cluster.
 
 A node that has lost its disk must not start a second cluster from the `peers` in its settings, which may date from
-before the cluster grew. If `peers` names other nodes, they prevent that: a new cluster needs the vote of every member.
-A node that names only itself cannot distinguish a lost disk from its first start, so it waits for a while. The members
-of an existing cluster keep dialing it, and their Hello reveals a newer membership than its own.
+before the cluster grew. If `peers` names other nodes, that cannot happen: a new cluster's first election must be
+unanimous, and nodes that have a log refuse their votes.
+
+A node that names only itself cannot distinguish a lost disk from its first start, so it waits for `bootstrap_wait_ms`.
+If it belongs to an existing cluster, the other members dial it meanwhile. Their first message (Hello) names a newer
+membership than its own, and the node then joins them instead.
 """
 
 import logging
@@ -15,7 +18,12 @@ logger = logging.getLogger(__name__)
 
 
 class Bootstrap:
-    """The bootstrap checks, which `Recovery` runs. Nothing here is persisted, so the wait restarts with the process."""
+    """The checks that keep a node from starting a second cluster. `Recovery` (recovery.py) runs them on the core
+    thread.
+
+    `_began_s` is the monotonic time at which the wait began. Nothing is persisted, so the wait restarts with the
+    process. `_logged_reason` is the last reason for waiting that was logged.
+    """
 
     def __init__(self, shared: Shared) -> None:
         self._config, self._clock, self._log, self._roster = shared.config, shared.clock, shared.log, shared.roster
@@ -24,7 +32,8 @@ class Bootstrap:
         self._logged_reason = ""
 
     def must_wait(self) -> bool:
-        """Whether this node, which has never joined a cluster, must not campaign yet.
+        """Whether this node, which started with an empty disk and has not caught up with any cluster, must not
+        campaign.
 
         Logs the reason when it changes.
         """
@@ -37,7 +46,8 @@ class Bootstrap:
     def _reason_to_wait(self) -> str:
         """Returns why this node must not campaign yet, or "" if it may."""
         config, is_alone = self._config, not self._roster.peers
-        # A partly replicated log may end at a time when this node was the only member.
+        # The membership comes from the log, and a partly replicated log may end at a time when this node was the only
+        # member. The node would then elect itself, although its settings show that the cluster has other members.
         if is_alone and len(config.peers) > 1:
             return "its peers name other nodes"
         if self._log.last_term and not is_alone:

@@ -47,8 +47,8 @@ class PendingChange:
     request: peer_pb2.ChangeRequest
     done: Done
     deadline_s: float
-    # The leader when the caller made the request, or 0 if none was known. A transfer needs a different leader to
-    # succeed.
+    # The leader when the caller made the request, or 0 if none was known. A leadership transfer counts as done once
+    # another node leads (the requested one, if the request names a target).
     first_leader: int
     # The leader that the request was last sent to (0: never sent), and the time to resend it.
     sent_to: int = 0
@@ -57,7 +57,8 @@ class PendingChange:
     numbers: list[int] = field(default_factory=list)
     # From the leader's response: a committed index at which the change is in effect. 0: no such response yet.
     index: int = 0
-    # The leader's LeaderNotReady response to the last send. The caller gets this error if the deadline passes now.
+    # The leader's response to the last send, if that was LeaderNotReady (a temporary refusal, so the request is
+    # resent). The caller gets this error if the deadline passes before the next send.
     not_ready_error: RaftschedError | None = None
 
 
@@ -115,8 +116,9 @@ class ChangeRequests:
         if (pending := self._find(number)) is None:
             return
         if number != pending.request.id:
-            # Responses take longer than the resend interval. The next resend is delayed, or it would make the response
-            # to the latest send stale as well.
+            # This refusal arrived after a resend, so responses take longer than the resend interval. The next resend is
+            # delayed. Otherwise the refusal of the latest send would also arrive after a resend, and none would ever
+            # count.
             pending.resend_at_s = now_s + 3 * self._resend_after_s
         elif isinstance(error, LeaderNotReady):
             pending.not_ready_error = error

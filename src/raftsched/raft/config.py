@@ -18,10 +18,10 @@ class RaftConfig:
     peers: Collection[int]
     # The directory for snapshots that are being sent or received. Leftover snapshots are deleted at start.
     snapshot_dir: Path
-    # Whether a node with an empty disk may bootstrap a cluster. None: it may, unless a member of an existing cluster
-    # connects to it. See bootstrap.py.
+    # Whether a node with an empty disk may bootstrap a cluster. None: it may, but a node without peers first waits for
+    # `bootstrap_wait_ms`. It never does once a member of an existing cluster has connected to it. See bootstrap.py.
     new_cluster: bool | None = None
-    # How long a node with an empty disk and no peers waits for such a connection before it bootstraps.
+    # How long a node with an empty disk and no peers waits for an existing cluster's members to connect.
     bootstrap_wait_ms: int = 0
 
     # A follower starts an election after a random time in this range without a message from the leader.
@@ -39,8 +39,8 @@ class RaftConfig:
     # A leader steps down after this long without responses from a majority (etcd's CheckQuorum).
     leader_fallback_ms: int = 2_000
 
-    # The size limits of a log entry. Operations measure the cost of applying it, and bytes the cost for disk and
-    # network.
+    # The size limits of a log entry. Operations estimate the cost of applying it, such as the number of jobs that it
+    # creates. Bytes measure the cost for disk and network.
     entry_max_ops: int = 2_000
     entry_max_bytes: int = 4 * MIB
     command_max_bytes: int = 16 * MIB
@@ -56,8 +56,8 @@ class RaftConfig:
 
     # The size limit of one AppendEntries message. A single larger entry is sent alone.
     append_max_bytes: int = 4 * MIB
-    # The most entries sent to one follower per tick. Even a small entry costs about 10 µs, and the other followers get
-    # no heartbeats meanwhile.
+    # The most entries sent to one follower in one call of `Replica.tick`. Even a small entry costs about 10 µs, and the
+    # other followers get no heartbeats meanwhile.
     append_max_entries: int = 4_000
     # The most bytes in flight to one follower: sent, but not yet acknowledged.
     append_window_bytes: int = 16 * MIB
@@ -74,9 +74,10 @@ class RaftConfig:
     # The log is compacted when it exceeds either limit. A follower that needs a compacted entry gets a snapshot.
     log_keep_entries: int = 10_000
     log_keep_bytes: int = 256 * MIB
-    # The most entries that are compacted per tick.
+    # The most entries that one call of `Replica.tick` compacts.
     compact_max_entries: int = 1_000
 
+    # A snapshot is sent in chunks of this size, and at most `snapshot_window_chunks` of them may be unacknowledged.
     snapshot_chunk_bytes: int = MIB
     snapshot_window_chunks: int = 4
     # A snapshot transfer that makes no progress for this long is retried.

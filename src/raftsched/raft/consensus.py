@@ -46,7 +46,8 @@ class Consensus(SyncObj):  # type: ignore[misc]
     """A SyncObj that runs on this project's journal, transport and serializer, and only when it is called.
 
     The library never sends anything itself. A method that makes it produce a message returns that message. The caller
-    adds the fields that the library lacks, and posts the message through `Wire`.
+    adds the fields that the library lacks, and sends the message through `Wire` (wire.py). A *tick* here is one
+    iteration of the library's main loop. Only the core thread calls this class.
 
     Invariant: between calls, `term`, `leader_id`, `is_leader` and `is_candidate` equal the library's private state.
     `_sync_role` copies it after every message, tick and election.
@@ -79,7 +80,8 @@ class Consensus(SyncObj):  # type: ignore[misc]
             connectionTimeout=config.election_timeout_max_ms / 1000,
             appendEntriesPeriod=config.heartbeat_ms / 1000,
             leaderFallbackTimeout=config.leader_fallback_ms / 1000,
-            # The library would pickle and split an entry above this size. The journal limits the batch size instead.
+            # The library would pickle and split an entry above this size, so the limit is disabled. `LogJournal.batch`
+            # limits the size of a message instead.
             appendEntriesBatchSizeBytes=sys.maxsize,
             dynamicMembershipChange=False,
             useFork=False,
@@ -100,6 +102,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self.term = self._log.term
         self.leader_id: int | None = None
         self.is_leader = self.is_candidate = False
+        # The library's (state, term, leader) as `_sync_role` last saw them, for detecting a change.
         self._role = self._read_role()
         # Called after the term, the role or the leader has changed. The argument is whether this node was the leader
         # before.
@@ -206,8 +209,8 @@ class Consensus(SyncObj):  # type: ignore[misc]
     def campaign(self) -> peer_pb2.VoteRequest | None:
         """Starts an election. Returns the vote request for the other voters, or None if there are no other voters.
 
-        The node's own vote is not counted yet. The caller passes it through `guards.trusted_votes` like any other vote,
-        because this node may have lost its disk.
+        The node's own vote is not counted yet. A node that has lost its disk may lack committed entries, so its vote
+        for itself must pass the same check as any other vote (`guards.trusted_votes`). The caller does that.
         """
         self._SyncObj__raftElectionDeadline = -math.inf
         self._is_campaigning = True
@@ -299,7 +302,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return self._is_campaigning
 
     def _SyncObj__onBecomeLeader(self) -> None:
-        """Keeps a sole voter from becoming leader inside `campaign`, before its own vote has passed the guard."""
+        """Keeps a sole voter from becoming leader inside `campaign`, before `guards.trusted_votes` checks its vote."""
         if not self._is_campaigning:
             super()._SyncObj__onBecomeLeader()
 
@@ -331,7 +334,7 @@ class Consensus(SyncObj):  # type: ignore[misc]
     # --- overrides of the parts that use pickle -----------------------------------------------------------------------
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Does nothing: `Replica` applies the entries, one per tick."""
+        """Does nothing: `Replica` applies the entries, one in each call of its `tick`."""
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:

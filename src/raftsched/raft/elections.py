@@ -1,7 +1,8 @@
 """Runs elections: a pre-vote, and then pysyncobj's own election.
 
 The library has no pre-vote, so that phase is implemented here. For the real election, this module passes vote requests
-and votes to the library after the guards have filtered them. `Replica` calls it for election messages and timeouts.
+and votes to the library after the functions in guards.py have filtered them. `Replica` calls it on the core thread, for
+election messages and timeouts.
 """
 
 import logging
@@ -38,18 +39,20 @@ class Elections:
         # `_request_number` identifies this node's latest pre-vote or vote request. Replies to earlier requests are
         # ignored.
         self._request_numbers, self._request_number = shared.request_numbers, 0
-        # The nodes that have granted the current pre-vote, and the latest real vote. The value is whether the node has
-        # joined.
+        # The nodes that have granted the current pre-vote, and (in `_votes`) those that have voted for this node in its
+        # latest real election. The value is whether the node has joined.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
         # The voters whose votes have been passed to the library in the latest election.
         self._counted: set[int] = set()
+        # Whether this process has warned that an election waits for every member. It warns only once.
         self._has_logged_missing_members = False
-        # The engine sets these two through the `Replica` properties of the same names, which explain them.
+        # The engine sets these two through `Replica`. `may_lead` is false while this machine's clock is not trusted.
+        # With `may_lead_as_last_resort`, the node campaigns even then, if `_saw_outdated_candidate`.
         self.may_lead = True
         self.may_lead_as_last_resort = False
         # Whether a candidate with a log behind this node's has asked for a vote, since the last election timeout and
-        # while no leader is known. That candidate may be unable to win without this node's entries.
+        # while no leader is known. This node refuses that vote, so it may be the only node that can win an election.
         self._saw_outdated_candidate = False
         # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
         self.leader_contact_s = self._leader_lost_s = -math.inf
@@ -138,7 +141,8 @@ class Elections:
             )
 
     def _campaign(self, *, transfer: bool = False) -> None:
-        # The library produces no request for a sole voter, but its learners must be asked too (`guards.trusted_votes`).
+        # The library produces no request for a sole voter, so one is built here. If that voter has lost its disk, its
+        # own vote counts only once its learners agree too (`guards.trusted_votes`).
         request = self._consensus.campaign() or self._request(self._consensus.term, pre_vote=False)
         request.transfer = transfer
         self._broadcast(request)
@@ -166,8 +170,9 @@ class Elections:
 
     def on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
         membership, term = self._roster.membership, self._consensus.term
-        # A learner's refusal counts as agreement: a node that was never promoted has helped to commit nothing, so its
-        # longer log does not matter.
+        # A learner's reply matters only for the unanimous vote that a node with a lost disk needs. It counts as
+        # agreement even if the learner refuses because its log is longer: a node that was never promoted has been in no
+        # quorum, so no committed entry depends on its log.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
         if (
             not agrees

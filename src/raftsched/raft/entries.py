@@ -9,8 +9,9 @@ from raftsched.internal.v1 import command_pb2
 REGULAR = b"\x00"
 NO_OP = b"\x01"
 MEMBERSHIP = b"\x02"
-# An entry with a SetLevel command, which switches the cluster to a newer release's behaviour. It has a kind of its own
-# because release 0.1.0 stops at an unknown kind, but would silently skip an unknown command.
+# An entry with a SetLevel command, which switches the cluster to a newer release's behaviour. A node of release 0.1.0
+# cannot run that behaviour, and must stop there. It stops at an unknown kind, but would silently skip an unknown
+# command in a REGULAR entry.
 LEVEL = b"\x03"
 
 

@@ -18,7 +18,8 @@ logger = logging.getLogger(__name__)
 class Forwarding:
     """Both ends of forwarding: `send` runs on a follower, and the `on_` methods on the leader.
 
-    Forwarded commands are not acknowledged, and may be lost; their proposer retries.
+    Forwarded commands are not acknowledged, and may be lost; their proposer retries. On the core thread, this class
+    changes the replica's command queue, and the `awaited_` fields of each follower's `Progress` (progress.py).
     """
 
     def __init__(self, shared: Shared, replication: Replication, queue: CommandQueue) -> None:
@@ -54,7 +55,8 @@ class Forwarding:
     def on_forward(self, peer: int, forward: peer_pb2.Forward) -> None:
         """Queues a follower's commands.
 
-        A message without commands asks to be notified once the leader's current log is committed.
+        With a message without commands, the follower asks to be notified as soon as the leader's current last entry is
+        committed.
         """
         dropped, now_s = 0, self._clock.monotonic()
         for command, ops in zip(forward.commands, forward.ops, strict=False):
@@ -73,7 +75,8 @@ class Forwarding:
     def on_appended(self) -> None:
         """Records that the leader has appended an entry from its queue.
 
-        Each follower that had a command in the queue now awaits the commit of that entry.
+        The entry may carry the commands of any follower that had some in the queue, so each of those followers will be
+        notified at once when it is committed.
         """
         for progress in self._progress.values():
             if progress.awaited_command:

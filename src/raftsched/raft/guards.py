@@ -43,9 +43,12 @@ def uncounted_votes(voters: Set[int], counted: Set[int]) -> Set[int]:
 def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int]:
     """Returns the nodes whose votes count: those that have joined, or all of them if the vote is unanimous.
 
-    `has_joined` maps each node that has granted its vote to `RaftLog.joined`. A node that has not joined may have lost
-    committed entries with its disk, so its vote could elect a candidate that lacks them. If `everyone` agrees, no log
-    is ahead of the candidate's. `everyone` includes learners, because the candidate may have missed a promotion.
+    `has_joined` has a key for each node that has granted its vote. The value is whether that node has *joined*: whether
+    its current disk has at some time held all committed entries. Any other node may have lost committed entries with
+    its disk, so its vote could elect a candidate that lacks them. The library would count that vote.
+
+    If `everyone` agrees, no log is ahead of the candidate's. `everyone` includes learners, because the candidate may
+    have missed a promotion.
     """
     if has_joined.keys() >= everyone:
         return has_joined.keys()
@@ -56,10 +59,11 @@ def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int
 
 
 def missing_responses(everyone: frozenset[int], responded: Set[int], *, has_barrier: bool) -> frozenset[int]:
-    """Returns the members whose term a node with an empty disk must still learn.
+    """Returns the members that have yet to report their term to a node with an empty disk.
 
-    The library would start that node in term 0, where it would help a deposed leader to commit. A committed barrier
-    entry replaces the missing responses; see recovery.py.
+    The library would start that node in term 0, where it would accept a deposed leader's entries and help to commit
+    them. `has_barrier` means that the other voters have committed a no-op that the node sent after its start. That
+    proves that its leader is not deposed, so no responses are needed; see recovery.py.
     """
     return frozenset() if has_barrier else everyone - responded
 
@@ -67,9 +71,10 @@ def missing_responses(everyone: frozenset[int], responded: Set[int], *, has_barr
 def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, responses_s: Iterable[float]) -> float:
     """Returns the time at which a follower's response counts as contact, for the leader's quorum check.
 
-    The library counts any response, even from a recovering node that does not know the current term, and so cannot know
-    of a later leader. Such a response counts only as of the oldest time in `responses_s`, which has every follower's
-    latest response.
+    The library counts any response, even from a node that has lost its disk and is still asking for the current term.
+    Such a node cannot know of a later leader, so it could keep a deposed leader in office. Its response is therefore
+    dated back to the oldest time in `responses_s`, which has every follower's latest response. It then counts only
+    while all followers respond, in which case no later leader can have gone unnoticed.
     """
     return min(responses_s) if stage == peer_pb2.RECOVERY_STAGE_ASKING else now_s
 
@@ -127,9 +132,10 @@ def verified_commit(append: peer_pb2.AppendEntries) -> int:
 
 
 def conflict_hint(hint: int, commit_index: int) -> int:
-    """Returns the index from which the leader should probe after a log mismatch.
+    """Returns the index after which the leader should resend entries, following a log mismatch.
 
-    The library goes back one entry per round trip, but the logs are certain to match at the follower's commit index.
+    `hint` is the library's suggestion, which goes back only one entry per round trip. The logs are certain to match at
+    the follower's `commit_index`, so the result is at most that.
     """
     return min(hint, commit_index)
 
@@ -149,8 +155,10 @@ def is_current_response(response_term: int, term: int) -> bool:
 def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
     """Returns the ReadIndex round that a reply confirms: `number`, or 0 if it confirms none.
 
-    Only a success from a recovered node counts. A refusal may respond to a message from an earlier term, whose rounds
-    had the same numbers. Leader and follower both apply this guard, because either may run an older release.
+    A round is a numbered heartbeat with which a leader checks, before a linearizable read, that it still leads. Only a
+    successful reply counts, and not from a node that is recovering from a lost disk. A refusal may respond to a message
+    from an earlier term, and round numbers restart with each term. Leader and follower both apply this guard, because
+    either may run an older release that lacks it.
     """
     return number if reply.success and reply.recovery == RECOVERED else 0
 
@@ -174,8 +182,9 @@ def next_after_success(before: int, after: int) -> int:
 def is_stale_refusal(prev_index: int, match_index: int, probed_index: int | None) -> bool:
     """Whether a refusal of AppendEntries is outdated and must be ignored.
 
-    The library starts over at every refusal, but one gap makes the follower refuse every message in flight after it.
-    `probed_index` is the previous index of the current probe, or None outside probe mode.
+    After one lost message, the follower refuses every later message in flight, and the library would resend the entries
+    at each of those refusals. `prev_index` is that of the refused message. While the leader searches for the index at
+    which the logs match, `probed_index` is the `prev_index` that it is trying; otherwise it is None.
     """
     return prev_index <= match_index or probed_index not in (None, prev_index)
 

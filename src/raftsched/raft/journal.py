@@ -23,7 +23,9 @@ JournalEntry = tuple[bytes, int, int, int]
 
 
 class LogJournal(Journal):  # type: ignore[misc]
-    """The log as the library sees it. Every append and truncation is also reported to `Roster`.
+    """The log as the library sees it. Only the core thread uses it.
+
+    Appends and truncations are reported to `Roster`, which tracks the membership.
 
     The library addresses entries by position, and needs a journal that is never empty. So position 0 is the log's base:
     the last compacted entry, of which only the index and term remain.

@@ -14,7 +14,7 @@ logger = logging.getLogger(__name__)
 
 
 class LeadershipTransfer:
-    """The transfer in progress, if any.
+    """The transfer in progress, if any. `Replica` and `MembershipChanges` call it on the core thread.
 
     Invariant: `target` is set only on a leader. `begin` sets it; a timeout or the loss of leadership clears it. While
     it is set, the leader appends neither proposals nor membership changes.
@@ -57,8 +57,9 @@ class LeadershipTransfer:
     def step(self, now_s: float, *, may_lead: bool) -> None:
         """Sends TimeoutNow once the target has caught up, and aborts the transfer after an election timeout.
 
-        After an abort the leader resumes, or steps down if `may_lead` is false. It stays even then if the target lacks
-        entries: the target could neither get them elsewhere nor win an election without them.
+        After an abort the leader resumes, or steps down if `may_lead` is false, which means that its clock is not
+        trusted. But it keeps leading while the target still lacks entries: the target could neither get them elsewhere
+        nor win an election without them.
         """
         if self.target is None:
             return

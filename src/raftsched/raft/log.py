@@ -98,8 +98,8 @@ class RaftLog:
         check_structure(path / "data.mdb")
         check_roots(path / "data.mdb")
         try:
-            # Unlike the state's store, the log uses metasync too: an acknowledged entry must survive a power loss on
-            # all nodes.
+            # With `metasync`, LMDB also syncs the meta page that makes a commit visible. The state's store omits that,
+            # but the log cannot: an acknowledged entry must survive a power loss on all nodes.
             self._env = lmdb.open(
                 str(path), map_size=map_size, max_dbs=2, sync=durable, metasync=durable, lib_version=LMDB_MAJOR
             )
@@ -160,6 +160,7 @@ class RaftLog:
                     self._cache[index] = entry
                     self._cache_first = index
                     self._cached_bytes += len(entry.command)
+        # The last index that is known to be on disk. A finished write raises it, and a truncation lowers it.
         self._durable = self._last_index
         self._durable_term = self._state.term
 
@@ -231,7 +232,8 @@ class RaftLog:
         last = self._last_index if last is None else min(last, self._last_index)
         if first <= self._state.base_index:
             raise ImpossibleState(f"log entry {first} was compacted away; the log starts at {self.first_index}")
-        # `_sizes` is not used here: indexing the middle of a long deque takes as long as handling a thousand entries.
+        # The sizes are taken from the entries and not from `_sizes`, because one lookup in the middle of a long deque
+        # takes as long as handling a thousand entries.
         found = [] if first >= self._cache_first else self._read(first, min(last + 1, self._cache_first), max_bytes)
         size, index = sum(len(entry.command) for entry in found), first + len(found)
         while self._cache_first <= index <= last:
@@ -271,7 +273,7 @@ class RaftLog:
     def check(self, pause: Callable[[], None] = lambda: None) -> int:
         """Verifies every entry on disk, and returns their number. Raises StoreCorrupt for a corrupt entry.
 
-        Any thread may call this while the log is open. See `check_log` for `pause`.
+        Any thread may call this while the log is open. `pause` is called regularly; it may sleep, or raise to abort.
         """
         try:
             return check_log(self._env, self._entries_db, self._state_db, pause)

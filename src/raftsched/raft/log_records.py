@@ -21,7 +21,7 @@ _KEY = struct.Struct(">Q")
 _PLACE = struct.Struct(">QQ")
 # An entry's header: term and checksum. The command follows.
 _ENTRY_HEAD = struct.Struct(">QI")
-# The state record: format, term, vote, base index, base term, commit index, joined, transaction. A checksum follows.
+# The state record: the format number, and then the fields of `LogState` in their order. A checksum follows.
 _STATE = struct.Struct(">HQQQQQ?Q")
 _CHECKSUM = struct.Struct(">I")
 
@@ -32,9 +32,10 @@ Buffer = bytes | memoryview
 
 
 class LogState(NamedTuple):
-    """The log's state record: Raft's hard state and the log's base.
+    """The log's state record: Raft's hard state, and the log's *base*, which is the last compacted entry.
 
-    `RaftLog` has a documented property for `vote` and `joined`; the base is the last compacted entry.
+    `vote` is the node that this node voted for in `term`, or 0. `joined` is whether this log has at some time held all
+    committed entries, which is false on a new or emptied disk.
     """
 
     term: int = 0

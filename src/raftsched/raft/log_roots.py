@@ -42,15 +42,17 @@ def check_roots(data: Path) -> None:
 def _complete_failed_commit(pages: Pages) -> bool:
     """Repairs a root page that has the newest commit's tables but an old transaction id. Returns whether it did.
 
-    When the write of a root page fails, LMDB rewrites the page with the new tables but the old transaction id and last
-    page (mdb_env_write_meta). A flipped bit can make an acknowledged commit look the same, so the commit must not be
-    dropped. Keeping it is correct in both cases, because its other pages were synced first.
+    When the write of a root page fails, LMDB rewrites the page with the new tables, but with the old transaction id and
+    the old number of the last used page (mdb_env_write_meta). That commit was never acknowledged. But a flipped bit in
+    the id can make an acknowledged commit look the same, so the commit must not be dropped. Keeping it is correct in
+    both cases, because its other pages were synced before the root page.
     """
     older, newer = sorted(pages.roots(), key=lambda root: root.commit)
     commit = _recorded_commit(pages, older)
     if not commit == older.commit + ROOT_PAGES == newer.commit + 1:
         return False
-    # Free pages at the end may never have been written.
+    # The last used page may lie beyond the end of the file, because pages that are listed as free may never have been
+    # written.
     last_free = max((max(free, default=0) for _, free in pages.free_pages(older)), default=0)
     pages.renumber(older, last_page=max(pages.count - 1, last_free), commit=commit)
     return True
@@ -61,5 +63,6 @@ def _recorded_commit(pages: Pages, root: Root) -> int:
     try:
         return LogState.unpack(pages.find(pages.find(root.main_table, b"state"), STATE_KEY)).transaction
     except (*UNREADABLE, StoreCorrupt, OtherFormat):
-        # Either nothing was written yet, or this root is corrupt. Opening the log reports corruption that matters.
+        # Either nothing was written yet, or this root is corrupt. If it is the root that LMDB picks, opening the log
+        # reports the corruption; the other root is never read.
         return 0

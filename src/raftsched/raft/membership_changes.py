@@ -1,8 +1,9 @@
 """Adds, promotes and removes members, one node at a time (Raft's single-server changes).
 
 If two memberships differ in one node, any two of their majorities overlap, so they cannot elect two leaders. A change
-can therefore take effect as soon as it is in the log. This is safe only if the previous change is committed first. A
-new leader cannot know that about its predecessors' changes until it has committed an entry of its own term.
+can therefore take effect as soon as it is in the log. This is safe only if the previous change is committed first. An
+earlier leader may have left an uncommitted change on other nodes, so a new leader first commits an entry of its own
+term, after which such a change can never take effect.
 
 A new node joins as a learner, and the leader promotes it once it has caught up. Operators' requests for a leadership
 transfer take the same path to the leader.
@@ -79,7 +80,7 @@ class MembershipChanges:
         leader = self._consensus.leader_id or 0
         if self._consensus.is_leader:
             if not self._replication.has_quorum:
-                # This leader could not commit the change.
+                # A leader without a quorum could not commit a change, so the requests wait.
                 return
             for request in self.requests.take_due(leader, now_s):
                 self._carry_out(

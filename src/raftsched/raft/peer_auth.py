@@ -13,8 +13,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-# A node that dials with a secret first sends a preamble: this byte, and an id derived from the secret. Neither a TLS
-# handshake nor a plain Hello begins with this byte.
+# A node that dials with a secret first sends a preamble: this byte, and an id derived from the secret, by which the
+# listener picks among its secrets. Neither a TLS handshake nor an unauthenticated node's first message begins with this
+# byte.
 SECRET_PREFIX = b"S"
 PREAMBLE_BYTES = 17
 _KEY_BYTES = 32

@@ -86,7 +86,10 @@ class PeerConnection:
         return self._socket.fileno()
 
     def require_node(self) -> None:
-        """Raises ConnectionError if the other end has a client certificate, which the same CA signs."""
+        """Raises ConnectionError if the other end's certificate was issued to an API client and not to a node.
+
+        One CA signs both kinds. A node's certificate is recognized by having host names and being usable by a server.
+        """
         if self.auth.ca_digest and isinstance(self._socket, ssl.SSLSocket):
             has_names = "subjectAltName" in (self._socket.getpeercert() or {})
             if not has_names or not _may_serve(self._socket.getpeercert(binary_form=True) or b""):
@@ -208,8 +211,8 @@ def _may_serve(certificate: bytes) -> bool:
         x509.UnsupportedGeneralNameType,
         ValueError,
     ):
-        # The extension is absent, or OpenSSL accepted a certificate that this parser rejects. Only its names are
-        # checked then.
+        # The extension is absent, or OpenSSL accepted a certificate that this parser rejects. The certificate is then
+        # judged only by its host names.
         return True
     return x509.OID_SERVER_AUTH in uses.value
 

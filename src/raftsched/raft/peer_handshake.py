@@ -1,7 +1,8 @@
 """Establishes connections between nodes: dialing, listening, authentication, and the first message.
 
-These steps block, so they run on threads of their own. A client that fails authentication is disconnected without any
-message. Authenticated connections are passed to tcp_peers.py, which decides whether to admit the peer.
+After authentication, the dialing node introduces itself with a Hello message. The listening node admits it with
+Welcome, or responds with a Refusal; tcp_peers.py makes that decision. A connection that fails authentication is closed
+without any message. These steps block, so they run on threads of their own.
 """
 
 import itertools
@@ -23,7 +24,8 @@ logger = logging.getLogger(__name__)
 
 FIRST_BACKOFF_S = 0.1
 LONGEST_BACKOFF_S = 1.0
-# The most inbound handshakes in progress. A real node finishes at once, so at the limit the oldest one is dropped.
+# The most inbound handshakes in progress. A real node finishes its handshake at once, so the oldest one is the least
+# likely to be a node's, and is dropped at the limit.
 MAX_PENDING_HANDSHAKES = 64
 # The errors of a failed dial. ValueError is raised for a malformed host name.
 _DIAL_ERRORS = (OSError, ValueError)
@@ -33,8 +35,8 @@ class PeerDialer:
     """Dials one peer on a thread of its own. After each `dial`, it retries with backoff until the peer sends Welcome.
 
     `on_response` is called on that thread with the connection and each response. After a Welcome it takes over the
-    connection; after a Refusal the connection is already closed. The thread is started up front, because the process
-    may be out of threads when a connection is lost.
+    connection; after a Refusal the connection is already closed. The thread is started once and kept, because starting
+    one for each redial could fail while the process is out of threads.
 
     The core thread calls `dial` and `stop`, which touch only `_dial_delays` and `_is_stopped`. The dialer's thread owns
     `_logged_problem`.

@@ -1,4 +1,4 @@
-"""Encodes a node's release in its Hello message, and decodes a peer's.
+"""Encodes a node's release in its Hello, the first message on a connection between nodes, and decodes a peer's.
 
 A release can run a range of levels: versions of the replicated behaviour (model/levels.py). `tcp_peers.py` admits a
 peer only if the two ranges overlap.
@@ -12,8 +12,9 @@ _NAME_MAX_LENGTH = 100
 
 
 def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
-    # Release 0.1.0 admits only peers that send "0.1.0" here. Once the cluster's level has risen, it is right to refuse
-    # them, and its log then names the release to install.
+    # Release 0.1.0 reads only `version`, and admits a peer only if that is "0.1.0". So the field names the oldest
+    # release that can run this node's current level. At level 1 an old node admits this node. At a later level it
+    # refuses this node, and its log names the release to install.
     hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
     hello.release, hello.pins_level = release.name, release.pins_level
     hello.lowest_level, hello.highest_level = release.lowest, release.highest
@@ -21,7 +22,11 @@ def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
 
 
 def release_of(hello: peer_pb2.Hello) -> Release:
-    """Returns the sender's release. A Hello without levels is from release 0.1.0, or from one that shares no level."""
+    """Returns the sender's release.
+
+    A Hello without a range of levels counts as level 1 if it is from release 0.1.0. Any other such Hello gets level 0,
+    which no release runs, so that its sender is refused.
+    """
     if hello.highest_level:
         return Release(hello.release[:_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.pins_level)
     level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0

@@ -23,6 +23,7 @@ class StateMachine(Protocol):
 
     applied_index: int
     applied_term: int
+    # The replicated clock, as of the last applied entry.
     now_ms: int
     # The index and serialized membership of the last applied membership entry, or (0, b"") if there was none.
     membership: tuple[int, bytes]
@@ -124,12 +125,12 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
         # Called with (peer, report) for each received report. A report arrives at most once.
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
-        # The release that this node announces in its Hello.
+        # The release that this node announces in its Hello, the first message on each connection that it dials.
         self.release = Release(VERSION)
         # The release of each node with an inbound connection, and of each member that was refused because of its
         # release.
         self.peer_releases: dict[int, Release] = {}
-        # The highest membership index that an admitted peer has sent in its Hello.
+        # The log index of the newest membership that any admitted peer has announced in its Hello.
         self.seen_membership_index = 0
 
     def set_release(self, release: Release) -> None:
@@ -148,7 +149,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         raise NotImplementedError
 
     def has_capacity(self, node: Node) -> bool:  # noqa: ARG002
-        """Whether the connection can take optional traffic. False while its send buffer is congested."""
+        """Whether the connection can take messages that may wait, such as forwarded commands. False while congested."""
         return True
 
     def send_report(self, peer: int) -> bool:

@@ -65,8 +65,8 @@ class Progress:
     Invariant: `in_flight` is ordered by index and is empty in PROBE mode. `in_flight_bytes` is the sum of its sizes.
     """
 
-    # The monotonic time of the follower's last response, even of one that `guards.contact_time` does not count as
-    # contact.
+    # The monotonic time of the follower's last response. Unlike the library's time of last contact, it is not dated
+    # back for a follower that is recovering from a lost disk (`guards.contact_time`).
     responded_s: float
     mode: Mode = Mode.PROBE
     # In PROBE mode: entries have been sent, and no more follow until the follower responds to them or to a heartbeat.
@@ -75,12 +75,14 @@ class Progress:
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     in_flight_bytes: int = 0
     # The last commit index and ReadIndex round that were sent to the follower, and the last round that it acknowledged.
+    # A round is a numbered heartbeat with which the leader checks, before a linearizable read, that it still leads.
     sent_commit: int = 0
     sent_round: int = 0
     acked_round: int = 0
     # A caller on the follower waits for the entry at `awaited_index`, so its commit is announced to the follower at
-    # once. `awaited_command` is the `CommandQueue.put_count` of the follower's newest command that is still queued, or
-    # 0. Until that command has left the queue, each new entry becomes the awaited one.
+    # once. `awaited_command` is the sequence number (`CommandQueue.put_count`) of the newest command that the follower
+    # has forwarded and the leader has not appended yet, or 0. Until that command is appended, each new entry becomes
+    # the awaited one.
     awaited_index: int = 0
     awaited_command: int = 0
     # Set from the installation of a snapshot until the follower has caught up, or the leader stops waiting for that.
@@ -122,7 +124,8 @@ class Progress:
     def wants_notice(self, commit_index: int, *, is_due: bool) -> bool:
         """Whether to send a commit notice: an empty AppendEntries that only carries the new commit index.
 
-        It is sent if the follower awaits a newly committed entry, or if the notice timer has expired (`is_due`).
+        It is sent at once if a caller on the follower waits for a newly committed entry. Otherwise it is sent when
+        `is_due`: `RaftConfig.commit_notice_ms` after the commit.
         """
         return (
             self.sent_commit < commit_index

@@ -12,7 +12,7 @@ from raftsched.raft.shared import Shared
 
 
 class ReadRounds:
-    """Connects `ReadBarriers`, which holds all the state, to the network."""
+    """Connects `ReadBarriers` (reads.py), which holds the waiting reads, to the network. Runs on the core thread."""
 
     def __init__(self, shared: Shared, replication: Replication) -> None:
         self._clock, self._log, self._journal = shared.clock, shared.log, shared.journal

@@ -19,7 +19,8 @@ class Read:
 
     done: Callable[[int | None], None]
     deadline_s: float
-    # Whether a follower requested the read. It gets the read index at once, and waits for its own state to reach it.
+    # Whether this is a follower's request to the leader. Such a read completes as soon as its read index is confirmed,
+    # because the follower itself waits until it has applied that index.
     is_remote: bool
 
 
@@ -32,6 +33,7 @@ class ReadBarriers:
 
     Only one round is in flight, and reads that arrive meanwhile share the next one. Likewise, a follower sends a second
     request only if the first gets no response in time. A response also serves the reads of all earlier requests.
+    All of this runs on the core thread.
 
     Invariant: each read is in exactly one stage until its `done` is called.
 
@@ -43,6 +45,7 @@ class ReadBarriers:
         self._max_waiting = max_waiting
         self._timeout_s = timeout_s
         self._resend_after_s = resend_after_s
+        # The reads that belong to no round or request yet, oldest first.
         self._new: list[Read] = []
         # The leader's round in flight: (round number, commit index when it began, reads). None if there is none.
         self._in_round: tuple[int, int, list[Read]] | None = None
@@ -110,7 +113,7 @@ class ReadBarriers:
         self._new = []
 
     def on_reply(self, request_number: int, index: int) -> None:
-        """Handles a ReadReply. With index 0, the node had no read index, and the request is retried later."""
+        """Handles a ReadReply. Index 0 means that the responder could give no read index, so the request is retried."""
         while request_number in self._requested and index > 0:
             self._wait_until_applied(index, self._requested.pop(next(iter(self._requested))))
         self._drop_empty_requests()

@@ -1,15 +1,18 @@
 """Lets a node with a new (empty) disk rejoin safely, although it has forgotten its votes and acknowledgements.
 
 The lost disk may have held a vote or an acknowledgement from any term. Until the node has recovered, it counts towards
-no quorum. It accepts entries from any leader, but acknowledges only entries well below the commit index, until one of
-two events shows that the forgotten promises no longer matter:
+no quorum. It accepts entries from any leader. But it acknowledges only entries that are more than CAUGHT_UP_ENTRIES
+below the commit index, which lets it catch up without helping to commit anything. That restriction ends when one of two
+events shows that the forgotten votes and acknowledgements no longer matter:
 
 * Every other member has reported its term since this process started. Then no election or leader is unknown.
 * The other voters have committed, without this node, a *barrier entry*: a no-op command that this process sent to the
-  leader. A majority has that entry, and so refuses both an earlier leader and a candidate that has the lost vote.
+  leader. A majority has that entry, and so refuses both an earlier leader and any candidate that this node voted for
+  before it lost its disk, since that candidate's log lacks the entry.
 
-The terms of a mere majority would not suffice: the candidate with the lost vote may be among the silent members, and
-collect more votes later. The term query and the barrier are encoded as messages that every release understands.
+The terms of a mere majority would not suffice: that candidate may be among the members that have not responded, and
+collect more votes later. The query for the terms and the barrier are encoded as messages that every release
+understands.
 """
 
 import logging
@@ -25,18 +28,19 @@ logger = logging.getLogger(__name__)
 
 # The interval between term queries to a member that has not responded.
 QUERY_EVERY_S = 0.1
-# No real term or worker session id is this large.
+# No real term or worker session id is this large, so numbers from here on can serve as ones that do not exist.
 UNUSED = 1 << 63
 
 
 class Recovery:
-    """The recovery of this node. It has three stages, which it reports in every AppendReply:
+    """The recovery of this node, on the core thread. It has three stages, which it reports in every AppendReply:
 
     * ASKING: `waits_for` is not empty, so the node does not know the current term.
     * FILLING: it knows the term, but its log lacks committed entries.
-    * RECOVERED: `RaftLog.joined` is set.
+    * RECOVERED: its log has held all committed entries, which the flag `RaftLog.joined` records.
 
-    Invariant: the node acknowledges no entry near the commit index, and does not campaign, while it is ASKING.
+    Invariant: while it is ASKING, the node does not campaign, and acknowledges no entry within CAUGHT_UP_ENTRIES of the
+    commit index or beyond it.
 
     Only `joined` is persisted. A node that restarts before it has recovered starts over, with a new random number in
     its term query and its barrier.
@@ -48,8 +52,8 @@ class Recovery:
         self._bootstrap = Bootstrap(shared)
         number = UNUSED + next(shared.request_numbers)
         # The term query is a pre-vote request, because the reply carries the voter's term and echoes `for_term`. The
-        # huge `last_term` makes this node's log look up to date. Otherwise a voter would conclude that it is needed as
-        # a leader of last resort.
+        # huge `last_term` makes this node's log look up to date. A voter that sees a candidate with an outdated log
+        # would conclude that it must campaign itself, even if its clock is not trusted (elections.py).
         self._term_query = peer_pb2.VoteRequest(pre_vote=True, for_term=number, last_term=UNUSED)
         # The members that have responded to this process's term query, and this node itself.
         self._responded = {self._config.node_id}
@@ -89,15 +93,18 @@ class Recovery:
         if log.joined:
             return True
         if self.waits_for:
-            # A leader of an older release would promote a learner that is this close, and then need it to commit the
-            # barrier.
+            # The margin is for leaders of older releases, which promote a learner that has acknowledged entries this
+            # close to the end. Once a voter, this node could be needed to commit the barrier, which it may not
+            # acknowledge.
             is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
-            # The barrier is sent only now, because an earlier one might arrive inside a snapshot, unnoticed. Each
-            # barrier also advances the commit index. That lets this node acknowledge again, and so receive the entries
-            # that it still lacks.
+            # The node notices its barrier only by applying that entry. So the barrier is sent only once the node is
+            # close, when it can no longer arrive inside a snapshot. While the node stays close, it sends further
+            # barriers. Each advances the commit index, until the node is far enough behind to acknowledge again, after
+            # which the leader sends it more entries.
             self._wants_barrier |= is_close
             return not is_close
-        # An entry of the leader's own term comes after all entries that earlier terms have committed.
+        # The leader's commit index may be outdated early in its term. But an entry of the leader's own term comes after
+        # all entries that earlier terms have committed, so a log that has one misses none of them.
         if match_index >= commit_index and log.term_at(match_index) == log.term:
             log.set_joined()
         return True
@@ -107,7 +114,11 @@ class Recovery:
         return self._query_at_s if self.waits_for else math.inf
 
     def step(self, now_s: float) -> None:
-        """Sends the term queries and the barrier when they are due. Raises InvalidField as `Bootstrap.check` does."""
+        """Sends the term queries and the barrier when they are due.
+
+        Raises InvalidField if this node has bootstrapped a cluster of its own, and another cluster claims it as a
+        member.
+        """
         self._bootstrap.check()
         if now_s < self.due_s:
             return

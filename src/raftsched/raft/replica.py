@@ -1,8 +1,8 @@
 """One node's Raft replica: accepts commands, replicates them, and applies them to the state machine.
 
-`node/engine.py` drives it by calling `tick`. `propose` queues a command, and `_propose` batches the queue into an
-entry. pysyncobj appends the entry (consensus.py), sends it and counts the acknowledgements (replication.py), and
-commits it in its own tick. `_apply_one` then applies it.
+`node/engine.py` drives it by calling `tick`; a *tick* in this file is one such call. `propose` queues a command, and
+`_propose` batches the queue into an entry. pysyncobj appends the entry (consensus.py), sends it and counts the
+acknowledgements (replication.py), and commits it. `_apply_one` then applies it.
 """
 
 import itertools
@@ -131,8 +131,9 @@ class Replica:
     def append_level(self, command: bytes) -> bool:
         """Appends a serialized SetLevel command, which switches the cluster to a newer release's behaviour.
 
-        Returns False, and appends nothing, unless this node leads with a committed membership. The command is never
-        queued or forwarded, because the members whose releases were checked could change meanwhile.
+        Returns False, and appends nothing, unless this node leads with a committed membership. The caller has checked
+        that every member can run the new level. The command is never queued or forwarded, because a node with an older
+        release could be added meanwhile.
         """
         if not self.is_leader or not self._changes.is_stable:
             return False
@@ -151,7 +152,10 @@ class Replica:
         self._reads.barriers.add(done, self._clock.monotonic())
 
     def request_commit(self) -> None:
-        """Asks for the state to be committed as soon as nothing is left to apply, because a reader is waiting."""
+        """Asks for the state's LMDB transaction to be committed as soon as nothing is left to apply.
+
+        Readers see applied entries only after that local commit.
+        """
         self._commits.request()
 
     def request_commit_notice(self) -> None:
@@ -204,7 +208,7 @@ class Replica:
     def may_lead_as_last_resort(self) -> bool:
         """Whether this node may campaign despite `may_lead`, after a candidate with an outdated log asked for its vote.
 
-        This node may then be the only one that can win.
+        This node must refuse that vote, so it may be the only one that can win.
         """
         return self._elections.may_lead_as_last_resort
 

@@ -1,7 +1,10 @@
 """Log replication: exchanges AppendEntries and their replies between pysyncobj and the peers.
 
 The library decides what each message contains. This module passes the messages through the guards (guards.py), and
-applies flow control (progress.py). `Replica` calls it on every tick and for every such message.
+applies flow control (progress.py). `Replica` calls it on the core thread, in every `tick` and for every such message.
+
+The leader *probes* a follower while it does not know where their logs match: it sends one message, and waits for the
+reply. A *commit notice* is an empty AppendEntries that only announces a new commit index.
 """
 
 import logging
@@ -43,8 +46,9 @@ class Replication:
         # When to send a commit notice to the followers that no other message has given the new commit index. Infinite:
         # no notice is pending.
         self.notice_at_s = math.inf
-        # The number of the leader's latest ReadIndex round, which every AppendEntries carries. `ReadRounds` increments
-        # it, and it restarts at 0 with each leadership.
+        # The number of the leader's latest ReadIndex round: the heartbeat with which it checks, before a linearizable
+        # read, that it still leads. Every AppendEntries carries the number. `ReadRounds` increments it, and it restarts
+        # at 0 with each leadership.
         self.round = 0
 
     def sync_members(self) -> set[int]:
@@ -93,8 +97,9 @@ class Replication:
         message = self._consensus.message_for(peer, up_to)
         append = message.append
         append.round, append.notice = self.round, notice
-        # A leader can stay in office without a quorum only while a follower recovers or receives a snapshot. In any
-        # other case it steps down, which the followers notice without this flag.
+        # `lacks_quorum` warns the followers that this leader can commit nothing. It is computed only while a follower
+        # recovers from a lost disk or receives a snapshot. In any other case a leader without a quorum steps down,
+        # which the followers notice without the flag.
         append.lacks_quorum = not all(one.can_acknowledge for one in self.progress.values()) and not self.has_quorum
         if self._wire.post(peer, message):
             progress.on_message_sent(append, self._clock.monotonic())
@@ -161,16 +166,17 @@ class Replication:
     def refuse(self, peer: int, append: peer_pb2.AppendEntries, *, needs_snapshot: bool = False) -> None:
         """Refuses an AppendEntries without passing it to the library.
 
-        The refusal has no `prev_index`: its deposed recipient may lead again by the time it arrives, and would mistake
-        it for a reply to a current message.
+        The refusal leaves `prev_index` at 0, which the recipient treats as outdated. A deposed leader may lead again by
+        the time the refusal arrives, and would otherwise mistake it for a reply to a current message.
         """
         reply = peer_pb2.AppendReply(needs_snapshot=needs_snapshot)
         self._reply_to_leader(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
 
     def _reply_to_leader(self, peer: int, append: peer_pb2.AppendEntries, response: peer_pb2.PeerMessage) -> None:
         reply = response.append_reply
-        # A recovering node reports only its commit index. Its new disk may have a deposed leader's entries at indexes
-        # that the old disk had acknowledged, and those entries must not hide the loss from the leader.
+        # The leader detects a lost disk by a `last_index` below the follower's match index. A recovering node's new
+        # disk may have a deposed leader's entries up to that index, which would hide the loss. So such a node reports
+        # its commit index instead.
         reply.last_index = self._log.last_index if self._log.joined else self._log.commit_index
         reply.recovery = self._recovery.stage
         reply.round = guards.counted_round(reply, append.round)
@@ -227,9 +233,9 @@ class Replication:
         last_contact_s[peer] = guards.contact_time(progress.recovery, progress.responded_s, responses_s)
 
     def on_committed(self, now_s: float) -> None:
-        """Schedules a commit notice.
+        """Schedules a commit notice, after this leader has committed an entry.
 
-        A leader that has committed an entry has all committed entries, so it has joined.
+        Its log then has all committed entries, so any recovery from an empty disk is over (`RaftLog.joined`).
         """
         self._log.set_joined()
         self.notice_at_s = min(self.notice_at_s, now_s + self._config.commit_notice_ms / 1000)

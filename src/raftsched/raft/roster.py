@@ -17,7 +17,7 @@ logger = logging.getLogger(__name__)
 
 
 class Roster:
-    """This node's current view of the membership.
+    """This node's current view of the membership. Only the core thread uses it.
 
     Invariant: after `load`, `membership` is `history.current`, the newest membership in the log or the state. `peers`
     holds the ids of its members other than this node, including learners.
@@ -41,11 +41,13 @@ class Roster:
 
     @property
     def has_seen_newer_membership(self) -> bool:
-        """Whether a peer's Hello has named a newer membership than this node has."""
+        """Whether a peer has announced, when it connected, a newer membership than this node has."""
         return self._transport.seen_membership_index > self.history.index
 
     def electors(self, log: RaftLog) -> frozenset[int]:
-        """Returns the nodes to ask for votes and terms: the members, and any voter with an uncommitted removal."""
+        """Returns the nodes to ask for votes, or for their terms: the members, and any voter whose removal is
+        uncommitted.
+        """
         return self.history.possible_voters(log.commit_index)
 
     def load(self, machine: StateMachine, log: RaftLog) -> None:

@@ -14,6 +14,8 @@ from raftsched.raft.wire import Wire
 
 @dataclass(frozen=True, slots=True)
 class Shared:
+    """The parts that `Replica` creates once, and that all other parts use on the core thread."""
+
     config: RaftConfig
     clock: Clock
     machine: StateMachine

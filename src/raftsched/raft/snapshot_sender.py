@@ -1,7 +1,8 @@
 """The leader's side of a snapshot transfer.
 
 It copies the state to one file, and streams that copy in chunks to every follower that needs a snapshot. snapshots.py
-starts and stops the transfers.
+starts and stops the transfers. To *rewind* a transfer is to continue it from another offset, after a timeout or at the
+follower's request.
 """
 
 import hashlib
@@ -41,7 +42,11 @@ class Copy:
 
 @dataclass(slots=True)
 class Transfer:
-    """The transfer of the copy to one follower. `sent - received` is the data in flight, which the window limits."""
+    """The transfer of the copy to one follower.
+
+    Invariant: no chunk is sent while the unacknowledged data, `sent - received`, fills the *window* of
+    `RaftConfig.snapshot_window_chunks` chunks.
+    """
 
     # Identifies the transfer in chunks and replies.
     number: int
@@ -81,14 +86,16 @@ class SnapshotSender:
         self._background = background
         self._send = send
         self._numbers = numbers
+        # The transfers in progress, by follower id.
         self._transfers: dict[int, Transfer] = {}
+        # The finished snapshot file that the transfers send, if there is one.
         self._copy: Copy | None = None
         # The path of the copy that is being made. Clearing it cancels that copy: `_on_copy_made` then deletes the file.
         self._making: Path | None = None
         # A lower bound on the index of the copy that is being made.
         self._making_from = 0
-        # The earliest time to make another copy, and whether the last attempt failed and `step` has yet to delay the
-        # next.
+        # The earliest time to make another copy. `_has_failed` means that the last attempt failed, and makes the next
+        # `step` set that time _AFTER_FAILURE_S ahead.
         self._retry_at_s = 0.0
         self._has_failed = False
         # Since when there has been no transfer; None while there is one.
@@ -133,7 +140,8 @@ class SnapshotSender:
     def step(self, now_s: float, log_base: int) -> None:
         """Makes or discards the copy as needed, and advances every transfer.
 
-        A copy older than the log's base index, `log_base`, is useless, because the entries after it are gone.
+        `log_base` is the index of the last compacted entry. An older copy is useless, because the entries that a
+        follower needs after it are gone.
         """
         if self._copy is not None and self._copy.index < log_base:
             self._discard()

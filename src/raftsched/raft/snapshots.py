@@ -57,16 +57,18 @@ class Snapshots:
     one. Otherwise the leader's library would assume that the snapshot is installed, and the follower's would ignore a
     failure to load it.
 
-    Invariant: compaction never passes `StateCommits.safe_index`, so the state that survives a power loss can always be
-    continued from the log.
+    Invariant: compaction never passes `StateCommits.safe_index`, the index below which no power loss can take the
+    state. So the state can always be continued from the log.
+
+    `Replica` and the library call this class, only on the core thread.
     """
 
     def __init__(self, shared: Shared, replication: Replication, commits: StateCommits, background: Background) -> None:
         self._config, self._clock, self._log, self._machine = shared.config, shared.clock, shared.log, shared.machine
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._replication, self._commits = replication, commits
-        # Whether the state is older than the log's base, as after a repair. Nothing can be applied until `_install`
-        # clears this.
+        # Whether the state lacks entries that the log has already compacted, as after `raftsched repair`. Nothing can
+        # be applied until `_install` clears this.
         self.is_needed = self._machine.applied_index < self._log.base_index
         self._config.snapshot_dir.mkdir(parents=True, exist_ok=True)
         for leftover in self._config.snapshot_dir.glob("*.snapshot"):
@@ -89,8 +91,8 @@ class Snapshots:
     def cancelTransmisstion(self, node: PeerNode) -> None:
         """Does nothing: `Replica` stops a transfer when the peer really disconnects.
 
-        The library calls this for each peer that seems disconnected, and `Wire` shows it only one connected peer at a
-        time.
+        The library calls this for each peer that seems disconnected. That includes connected peers, because `Wire`
+        (wire.py) shows the library only the one peer for which a message is wanted.
         """
 
     def resume(self, peer: int) -> None:
@@ -170,8 +172,8 @@ class Snapshots:
                 continue
             match = self._consensus.match_index[peer]
             lag_entries = log.last_index - match
-            # The lag is not compared with `log_keep_entries`: large entries are compacted by the byte limit long before
-            # that count.
+            # Compaction waits until the follower is within CAUGHT_UP_ENTRIES. A lag within `log_keep_entries` would not
+            # be enough: the byte limit may keep far fewer entries, and the follower would need another snapshot.
             if lag_entries > CAUGHT_UP_ENTRIES and progress.catch_up.is_converging(
                 lag_entries, self._clock.monotonic()
             ):

@@ -8,7 +8,8 @@ from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import StateMachine
 
 # Once BUSY_OPS written rows are uncommitted and entries keep coming, the commit is delayed for up to BUSY_INTERVALS
-# intervals. Scattered writes change the same pages repeatedly, and a commit writes each page only once.
+# times `state_commit_interval_ms`. That saves disk writes: later entries often change the same pages again, and a
+# commit writes each page only once.
 BUSY_OPS, BUSY_INTERVALS = 10_000, 3
 
 
@@ -32,14 +33,17 @@ class StateCommits:
         self._applied_s = 0.0
         # Whether a reader is waiting for the next commit.
         self._is_requested = False
-        # The applied indexes at the last commit and at the commit before it. Both start at 0, because the state found
-        # at start may exist only in the operating system's cache.
+        # The applied indexes at the last commit and (`_safe_index`) at the commit before it. Both start at 0, because
+        # the state found at start may exist only in the operating system's cache.
         self._last_index = 0
         self._safe_index = 0
 
     @property
     def safe_index(self) -> int:
-        """The applied index at the second-to-last commit. A power loss can undo only the last one."""
+        """The applied index at the second-to-last commit, which survives any power loss.
+
+        A commit does not sync LMDB's meta page, so a power loss can undo the last one.
+        """
         return self._safe_index
 
     def request(self) -> None:

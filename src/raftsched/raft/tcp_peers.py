@@ -1,8 +1,11 @@
 """The peer transport of a real node: TCP connections that the core thread reads and writes directly.
 
 Each pair of nodes has two connections, one per direction. A node sends on its *outbound* connections and receives on
-its *inbound* ones. Every commit crosses the transport twice, so each thread switch matters: a gRPC stream on the event
-loop cost a third more (docs/design-decisions.md).
+its *inbound* ones. A connection begins with the dialing node's Hello message, to which the listening node responds with
+Welcome or a Refusal.
+
+Every commit waits for a message and its reply, so the core thread does the I/O itself. Passing the messages to a gRPC
+stream on the event loop would add thread switches; see docs/design-decisions.md.
 """
 
 import logging
@@ -26,7 +29,7 @@ logger = logging.getLogger(__name__)
 # The most unsent bytes per connection. Beyond this the peer is not keeping up, so the connection is dropped and
 # redialed. Raft then resends the entries that are still missing.
 QUEUE_MAX_BYTES = 64 << 20
-# With this many unsent bytes, `has_capacity` is false, and optional traffic waits.
+# With this many unsent bytes, `has_capacity` is false, and a follower stops forwarding commands.
 CONGESTED_BYTES = 4 << 20
 # The most guests at once (see `TcpPeers`). A real cluster never has more than a few.
 MAX_GUESTS = 16
@@ -65,8 +68,8 @@ class _Inbound:
     node: PeerNode
     hello: peer_pb2.Hello
     connection: PeerConnection
-    # The id (`Hello.run`) of the peer process that this connection displaced, or 0. `is_back` means that the two
-    # processes have displaced each other.
+    # When another process connects under the same node id, its connection *displaces* the older one. These are the id
+    # (`Hello.run`) of the displaced process, or 0, and whether that process had earlier displaced the current one.
     displaced_process: int = 0
     is_back: bool = False
 
@@ -119,6 +122,7 @@ class TcpPeers(PeerTransport):
         self._routes = dict(routes or {})
         self._own_address = peers.get(node_id, "")
         self._run = run
+        # The members' addresses. The core thread replaces the whole object in `set_peers`.
         self._members = _Members(dict(peers), 0, 0)
         self._listener = PeerListener(listen, auth_methods=lambda: self._auth_methods, on_inbound=self._on_inbound)
         self._is_started = False

@@ -16,7 +16,8 @@ from raftsched.raft.journal import JournalEntry
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerNode, PeerTransport
 
-# A message in the library's format. Only this file builds them, so no peer can reach the library's code that unpickles.
+# A message in the library's format. Only this file builds them, and only from known fields, so a peer cannot send one
+# that makes the library unpickle data.
 Message = dict[str, Any]
 
 
@@ -32,9 +33,9 @@ def append_entries(term: int, prev: int, prev_term: int, entries: list[JournalEn
 
 
 def serialized(term: int, chunk: tuple[int, peer_pb2.SnapshotChunk] | None) -> Message:
-    """Returns a snapshot message with (leader id, chunk), or with None to only assert the leadership.
+    """Returns a snapshot message for the library, with `chunk` as (leader id, chunk).
 
-    Neither advances the commit index.
+    With None, the message only makes the library accept its sender as the leader. Neither advances the commit index.
     """
     return {"type": "append_entries", "term": term, "serialized": chunk, "commit_index": 0}
 
@@ -100,7 +101,7 @@ class _Nodes(dict[int, PeerNode]):
 
 
 class Wire(Transport):  # type: ignore[misc]
-    """The library's transport, and the way out for every Raft message.
+    """The library's transport, and the sender of every Raft message. Only the core thread uses it.
 
     What the library sends is not transmitted, but collected as a *draft*. The caller takes the draft, adds the fields
     that the library lacks, and passes it to `post` or `post_when_durable`.
@@ -118,7 +119,7 @@ class Wire(Transport):  # type: ignore[misc]
         # The messages that the current library call has produced. `Consensus` takes them when the call returns.
         self._drafts: list[peer_pb2.PeerMessage] = []
         # Deferred (peer, message) pairs. `flush_log` moves them from `_unflushed` to `_awaiting_flush`, where they are
-        # grouped by the ticket of the flush that they wait for.
+        # grouped by the ticket (sequence number) of the log flush that they wait for.
         self._unflushed: list[tuple[int, peer_pb2.PeerMessage]] = []
         self._awaiting_flush: deque[tuple[int, list[tuple[int, peer_pb2.PeerMessage]]]] = deque()
 
