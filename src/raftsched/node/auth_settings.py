@@ -1,6 +1,7 @@
 """A node's `[auth]` settings.
 
-They apply to this node's callers in addition to the cluster's replicated grants and access mode.
+They apply to this node's callers in addition to the cluster's replicated grants, and to its access mode, which says
+whether roles are enforced.
 """
 
 from dataclasses import dataclass, field

@@ -23,9 +23,10 @@ class Chores:
         self._not_before_s = -math.inf
 
     def step(self, now_s: float, *, is_busy: bool) -> float:
-        """Runs the chores unless they are deferred, and returns the seconds until the next call is due.
+        """Runs the chores, unless they were postponed, and returns the seconds until the next call is due.
 
-        An idle node defers nothing, because that would cost an extra wake-up.
+        With `is_busy`, the following run is postponed by up to BUSY_EVERY_S. An idle node postpones nothing, because it
+        would have to wake up once more to make up for the run.
         """
         if now_s < self._not_before_s:
             return self._not_before_s - now_s

@@ -18,8 +18,8 @@ from raftsched.state.machine import Machine
 
 logger = logging.getLogger(__name__)
 
-# The clocks must agree for this long before a rewind. By then every node has noticed the step, and refuses requests
-# that depend on the current time.
+# The clocks must agree for this long before a rewind. By then every node has noticed that its clock was set back, and
+# refuses requests that depend on the current time.
 CONFIRM_S = 3.0
 # A clock that shows a date before this software was written has been reset, not corrected, and causes no rewind.
 EARLIEST_MS = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp()) * 1000
@@ -30,14 +30,15 @@ ALARM_MS = HOUR_MS
 def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
     """Returns the time that "now" means in a request. It is never behind the replicated clock.
 
-    Raises ClockUnsure if a rewind may be imminent, or if this node's clock is unchecked and ahead of the replicated
-    clock. Any thread may call this.
+    Raises ClockUnsure if a rewind may be imminent. It also does so if this node's clock is more than BOUND_MS ahead of
+    the replicated clock, and has not been compared with the other nodes' clocks yet. Any thread may call this.
     """
     wall_ms, replicated_ms = clock.wall_ms(), machine.now_ms
     now_ms = max(wall_ms, replicated_ms)
     if not clock.is_checked and now_ms > replicated_ms + BOUND_MS:
         raise ClockUnsure()
-    # A job for later today that was accepted just before a rewind would fire at once.
+    # Until the rewind, the replicated clock is far ahead of the true time. A job that is due between those two times
+    # would fire at once, so requests are refused.
     may_be_corrected = clock.was_just_set_back and now_ms - clock.own_wall_ms > REWIND_FROM_MS
     if may_be_corrected or _needs_rewind(wall_ms, replicated_ms, machine):
         raise ClockUnsure()
@@ -63,7 +64,8 @@ class ClockRewinder:
 
         Returns the seconds until the next call, or None if no rewind is pending.
         """
-        # The timestamp at the end of the log is compared, because the log may have a rewind that is not applied yet.
+        # The wall clock is compared with the timestamp of the log's last entry, and not with the applied state's. The
+        # log may have a rewind that is not applied yet, which must not be repeated.
         stamped_ms = self._replica.stamped_ms
         is_needed = self._replica.is_leader and _needs_rewind(self._clock.wall_ms(), stamped_ms, self._machine)
         if not is_needed or not self._clock.is_confirmed:
@@ -91,7 +93,8 @@ class ClockRewinder:
             f"the clock of node {node} is {_duration(offset_ms)} {'ahead of' if offset_ms > 0 else 'behind'} the "
             "cluster's: check NTP on its machine"
             for node, offset_ms in sorted(offsets_ms.items())
-            # The lower bound is wider, because a delayed report looks like a clock that is slightly behind.
+            # A clock may be further behind than ahead before it causes an alarm, because a report that was delayed in
+            # transit looks like a clock that is behind.
             if not -REWIND_FROM_MS <= offset_ms <= BOUND_MS
         ]
         if ahead_ms > BOUND_MS:

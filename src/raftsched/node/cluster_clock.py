@@ -7,8 +7,11 @@ report their wall clocks to each other, and each compares its own with the media
 * Otherwise the node uses the median, advanced by its monotonic clock. It does not lead, except to replicate entries
   that no other node has.
 * A sudden jump of the node's own clock is ignored until the other nodes confirm it.
-* In a tie, the side wins that continues the last time on which a majority agreed. If neither side does, that time
-  itself is extrapolated. If a majority has never agreed, the node may not lead.
+* If the known clocks are split, so that they have no reliable median, the node takes the last time on which a majority
+  agreed, and advances it by its monotonic clock. It follows the clock that is nearest to this expected time, if one is
+  within BOUND_MS, and otherwise the expected time itself. If a majority has never agreed, the node may not lead.
+
+The time that a node uses by these rules is its *believed* time.
 """
 
 import logging
@@ -141,8 +144,8 @@ class ClusterClock:
         if len(offsets) <= self._members // 2:
             return None
         low, high = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
-        # Most of the known clocks may be wrong. So while some nodes are down, only a majority of all voters can
-        # override the time that was believed before.
+        # While some nodes are down, the median of the known clocks may be wrong. It is then accepted only if a majority
+        # of all voters agrees with it.
         agreeing = sum(low - self._bound_ms <= one <= high + self._bound_ms for one in offsets)
         is_decided = agreeing > self._members // 2 or len(offsets) >= self._members
         if high - low <= self._bound_ms and is_decided:
@@ -152,7 +155,8 @@ class ClusterClock:
         with self._lock:
             expected = self._expected_ms(self._clock.monotonic()) - self._clock.wall_ms()
         nearest: float = min(offsets, key=lambda one: abs(one - expected))
-        # No clock may match the expected time, for example when stale reports arrive after this process was suspended.
+        # Possibly no clock is near the expected time, for example when stale reports arrive after this process was
+        # suspended. The expected time itself is then used.
         return round(nearest if abs(nearest - expected) <= self._bound_ms else expected)
 
     def reported(self, peer: int, wall_ms: int) -> None:
@@ -161,7 +165,8 @@ class ClusterClock:
         reports = self._reports.setdefault(peer, deque(maxlen=REPORTS_KEPT))
         ahead_ms = wall_ms - now_s * 1000
         if any(ahead_ms < earlier_ms - REPORT_LIFE_S * 1000 for _, earlier_ms in reports):
-            # No report is delayed this much, so the peer's clock was set back, and its earlier reports are obsolete.
+            # This report is more than REPORT_LIFE_S behind an earlier one. No delay in transit explains that, so the
+            # peer's clock was set back, and its earlier reports are obsolete.
             reports.clear()
         reports.append((now_s, ahead_ms))
         offset_ms = self.offset_ms()
@@ -186,7 +191,7 @@ class ClusterClock:
             self._believed_at_s = self._clock.monotonic()
 
     def _log_undecided(self, now_s: float) -> None:
-        """Logs why this node does not lead, once the clocks have disagreed for longer than a report counts."""
+        """Logs why this node does not lead, once the clocks have disagreed for longer than REPORT_LIFE_S."""
         ahead_ms = {peer: round(offset) for peer, offset in sorted(self.peer_offsets_ms().items())}
         if 1 + len(ahead_ms) <= self._members // 2:
             # Too few nodes are running to elect a leader anyway.

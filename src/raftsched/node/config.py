@@ -11,8 +11,9 @@ from raftsched.node.http_settings import HttpSettings
 from raftsched.raft.peer_connection import NO_PORT, split_address
 
 DEFAULT_CLUSTER_ID = "raftsched"
-# How long a lone node with an empty disk waits for an existing cluster's members to connect. They redial every second,
-# and TCP retransmits a lost connection attempt within three.
+# How long a node with an empty disk and no peers waits before it starts a new cluster. If it has lost its disk and
+# belongs to an existing cluster, the other members connect within this time: they redial every second, and TCP
+# retransmits a lost connection attempt within three seconds.
 BOOTSTRAP_WAIT_MS = 5_000
 
 
@@ -69,7 +70,8 @@ class NodeConfig:
     # The "host:port" of other nodes' peer ports, where this node cannot use the usual address, as with port forwarding.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
     http: HttpSettings = field(default_factory=HttpSettings)
-    # See the fields of the same names in RaftConfig.
+    # Whether a node with an empty disk may start a new cluster. With None it may, but a node without peers first waits
+    # for `bootstrap_wait_ms`, in case members of an existing cluster connect. See raft/bootstrap.py.
     new_cluster: bool | None = field(default=None, kw_only=True)
     bootstrap_wait_ms: int = field(default=0, kw_only=True)
 
@@ -94,14 +96,15 @@ class NodeConfig:
 
     @property
     def heartbeat_interval_ms(self) -> int:
-        """The interval of worker heartbeats. A worker can miss one and still renew its session in time."""
+        """The interval of worker heartbeats: a quarter of the session's TTL, so that a worker can miss one safely."""
         return self.session_ttl_ms // 4
 
     @property
     def grant_timeout_ms(self) -> int:
-        """If a worker does not know a lease after this long, the grant was lost in transit.
+        """The age from which a lease that its worker's heartbeat does not list is revoked, as lost in transit.
 
-        It is two heartbeat intervals, because one heartbeat may cross the grant on the network.
+        It is two heartbeat intervals, because the first heartbeat after a lease may have left the worker before the
+        lease arrived.
         """
         return self.session_ttl_ms // 2
 

@@ -45,9 +45,10 @@ logger = logging.getLogger(__name__)
 CALLS_PER_ROUND = 256
 # The fraction of one CPU that a verification of the whole state and log may use.
 VERIFY_CPU_FRACTION = 0.25
-# The interval at which the fallback status is refreshed. That status is served while the core thread is stalled.
+# The interval at which the core thread saves a copy of the node's status. That copy, the fallback status, is served
+# while the core thread is stalled.
 VIEW_EVERY_S = 1.0
-# While a call waits for the status or the vitals, it checks this often whether the core thread is stalled.
+# While a call waits for the node's status or metrics, it checks this often whether the core thread is stalled.
 STALL_CHECK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
@@ -118,8 +119,8 @@ class Core:
         self._stopping = False
         # The histogram of the durations of log flushes, for the metrics.
         self._log_flushes = Series(DISK_BOUNDS_S)
-        # Called on the event loop when this node becomes leader, and whenever the alert delivery queue changes while it
-        # leads. It is not called unless an alert channel exists.
+        # Called on the event loop when this node becomes leader, and whenever the queue of undelivered alerts changes
+        # while it leads. It is not called unless an alert channel (a destination for alerts) exists.
         self.on_delivery_queue_changed: Callable[[], None] | None = None
         # The version of the delivery queue in the last round; None if this node did not lead or had no channels.
         self._delivery_queue_version: int | None = None
@@ -163,7 +164,7 @@ class Core:
     def wall_ms(self) -> int:
         """Returns the time that "now" means in a request, which is never behind the replicated clock.
 
-        Raises ClockUnsure.
+        Raises ClockUnsure while a rewind may be imminent, or this machine's clock is ahead and not yet checked.
         """
         return time_for_requests_ms(self._engine.clock, self._engine.machine)
 
@@ -175,7 +176,10 @@ class Core:
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, timeout_s: float = 5.0
     ) -> None:
-        """Proposes `command`, which costs `ops` operations to apply. `on_result` is called on the event loop."""
+        """Proposes `command` without waiting. `on_result` is called on the event loop.
+
+        `ops` estimates the cost of applying the command, such as the number of jobs that it creates.
+        """
 
         def pass_to_loop(result: Result) -> None:
             self.call_on_loop(partial(on_result, result))
@@ -346,17 +350,17 @@ class Core:
         await future
 
     async def ask_worker(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
-        """Asks a worker to drop a leased execution.
+        """Asks a worker to give up a leased execution that is being cancelled, unless its handler has started.
 
-        Returns True if it dropped the execution before starting it, False if it had started, and None on a timeout.
+        Returns True if the worker dropped the execution, False if the handler had started, and None on a timeout.
         """
         return await self._loop_callbacks.ask_to_drop(session, execution, token, timeout_s)
 
     def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
-        """Broadcasts a cancel request, or the worker's response, to all nodes through the log.
+        """Broadcasts a request to cancel a leased execution, or its worker's response, to all nodes through the log.
 
-        The worker may be connected to another node than the caller. Returns False if the cluster's level is too low for
-        this command.
+        The worker may be connected to another node than the caller who cancels. Returns False at cluster level 1, which
+        lacks this command.
         """
         if self.machine.level < levels.LEVEL_2:
             return False

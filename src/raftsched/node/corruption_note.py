@@ -1,8 +1,8 @@
-"""A marker file in the data directory, which says that the node's data is corrupt or differs from its peers'.
+"""The *corruption note*: a marker file which says that the node's data is corrupt or differs from its peers'.
 
-A node refuses to start while the file exists, and `raftsched repair` removes it. Without the file, a restart would
-forget corruption that only a comparison with the peers had revealed. The node could then serve wrong data, become
-leader, and send that data to other nodes in a snapshot.
+A node refuses to start while the file exists in its data directory, and `raftsched repair` removes it. Without the
+file, a restart would forget corruption that only a comparison with the peers had revealed. The node could then serve
+wrong data, become leader, and send that data to other nodes in a snapshot.
 """
 
 import os
@@ -16,7 +16,8 @@ NAME = "damaged.txt"
 
 def write(data_dir: Path, problem: str) -> None:
     """Durably writes the note, with `problem` as its text. Raises OSError."""
-    # The note is written in place, so that a full disk leaves at least an empty file, which has the same effect.
+    # The note is written directly, and not renamed from a temporary file. On a full disk that leaves at least an empty
+    # file, which also keeps the node from starting.
     with (data_dir / NAME).open("w", encoding="utf-8") as file:
         file.write(f"{problem}\n")
         file.flush()

@@ -29,7 +29,8 @@ LONGEST_PAUSE_S = 16.0
 class DiskRelief:
     """Releases free pages and creates the ballast.
 
-    `DiskWatch` calls it on the core thread, between entries. `commit` ends the store's write transaction.
+    `DiskWatch` calls it on the core thread, between two applied log entries. `commit` ends the store's write
+    transaction.
     """
 
     def __init__(self, store: Store, commit: Callable[[], None]) -> None:
@@ -69,7 +70,10 @@ class DiskRelief:
 
 
 def advice(data_dir: Path) -> str:
-    """Returns what to do about a node that could not write, or "" if removing the ballast would not help."""
+    """Returns advice for the operator of a node that could not write: to remove the ballast.
+
+    Returns "" if there is no ballast, or if the disk already has as much free space as the ballast would give.
+    """
     ballast = data_dir / BALLAST
     if not os.path.exists(ballast) or shutil.disk_usage(data_dir).free >= disk_space.allocated_bytes(ballast):
         return ""

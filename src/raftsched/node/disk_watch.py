@@ -1,8 +1,8 @@
 """Decides whether the cluster has enough disk space to accept new work, as this node sees it.
 
-Each node measures its own disk, and reports to its peers when its usable space is below the reserve. One full disk
-stops only one node, which the cluster tolerates. So new work is refused only if no majority would remain once all the
-low disks had filled up.
+Each node measures its own disk, and reports to its peers when the disk is *low*: its usable space is below a threshold,
+the *reserve*. One full disk stops only one node, which the cluster tolerates. So new work is refused only if no
+majority would remain once all the low disks had filled up.
 """
 
 import logging
@@ -22,9 +22,9 @@ from raftsched.store.environment import Store
 logger = logging.getLogger(__name__)
 
 MEASURE_EVERY_S = 1.0
-# The interval between steps while space is being released to the file system.
+# The interval between steps while `DiskRelief` is returning the store's free pages to the file system.
 RELEASE_EVERY_S = 0.1
-# A node that has not reported for this long may be down, and does not count towards that majority.
+# A node that has not reported for this long may be down, so it does not count towards the majority that would remain.
 SILENT_AFTER_S = 10.0
 
 
@@ -41,12 +41,12 @@ class Usage(Protocol):
 class DiskReading(NamedTuple):
     """One measurement, in bytes.
 
-    `usable_bytes` is the usable space: the disk's free space plus some of the free space inside the node's own files
-    (model/disk_capacity.py). `reserve` is the threshold below which the disk is low.
+    `free` is the file system's free space. `usable` adds some of the free space inside the node's own files
+    (model/disk_capacity.py). `reserve` is the usable space below which the disk is low.
     """
 
     free: int
-    room: int
+    usable: int
     reserve: int
 
 
@@ -81,8 +81,8 @@ class DiskWatch:
         self.reading: DiskReading | None = None
         # This node's usable bytes while its disk is low, and otherwise None.
         self.low_space_bytes: int | None = None
-        # The figures for the early warning, which begins well before the disk is low. None while there is plenty of
-        # space.
+        # The usable bytes and the reserve, for the alarm that is raised well before the disk is low. None while there
+        # is plenty of space.
         self.full_disk: DiskView | None = None
         # By peer: the monotonic time of its last report, and its usable bytes if its disk was low.
         self._peer_reports: dict[int, tuple[float, int | None]] = {}
@@ -113,7 +113,7 @@ class DiskWatch:
         short, silent = reason
         disks = ", ".join(
             [
-                *(f"node {node} has room for {room >> 20:,} MiB" for node, room in short),
+                *(f"node {node} has room for {usable >> 20:,} MiB" for node, usable in short),
                 *(f"node {node} does not respond" for node in silent),
             ]
         )
@@ -121,7 +121,7 @@ class DiskWatch:
             f"The disks of the nodes are nearly full ({disks}), so new work is refused. Registered jobs continue to"
             " run. Delete jobs that are no longer needed, or free space on these disks.",
             nodes=",".join(str(node) for node, _ in short),
-            room_bytes=",".join(str(room) for _, room in short),
+            room_bytes=",".join(str(usable) for _, usable in short),
         )
 
     def _measure_disk(self, measure: Measure, now_s: float) -> None:
@@ -129,14 +129,17 @@ class DiskWatch:
             usage, reusable = measure(self._store.path), self._store.reusable_bytes()
             ballast = self._relief.ballast_bytes if self._relief else 0
         except (OSError, lmdb.Error, RaftschedError):
-            # The last measurement stays in effect. A persistent fault also hits the writer, which reports it.
+            # The last measurement stays in effect. A persistent fault also makes the store's writes fail, and is
+            # reported there.
             return
         reserve = disk_capacity.default_reserve(usage.total) if self._reserve is None else self._reserve
-        room = disk_capacity.usable_bytes(usage.free, reusable + ballast)
-        self.reading = DiskReading(usage.free, room, reserve)
-        is_short = disk_capacity.is_short(room, reserve, was_short=self.low_space_bytes is not None)
-        self.low_space_bytes = room if is_short else None
-        self.full_disk = DiskView(room, reserve) if disk_capacity.is_nearly_short(room, usage.total, reserve) else None
+        usable = disk_capacity.usable_bytes(usage.free, reusable + ballast)
+        self.reading = DiskReading(usage.free, usable, reserve)
+        is_short = disk_capacity.is_short(usable, reserve, was_short=self.low_space_bytes is not None)
+        self.low_space_bytes = usable if is_short else None
+        self.full_disk = (
+            DiskView(usable, reserve) if disk_capacity.is_nearly_short(usable, usage.total, reserve) else None
+        )
         if self._relief and self._relief.step(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
             self._due_s = now_s + RELEASE_EVERY_S
 

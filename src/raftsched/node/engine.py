@@ -53,14 +53,16 @@ logger = logging.getLogger(__name__)
 
 # The longest time between two steps. Any event that the engine waits for wakes it sooner.
 LONGEST_WAIT_S = 1.0
-# The cap on the worker credit in a report, so that any sum of credits fits into the message's field.
+# The cap on the credit (see `_dispatch_capacity`) that a node reports to its peers. Workers choose their own credit, so
+# the sum could otherwise overflow the report's field.
 MAX_REPORTED_CREDIT = 1 << 40
 # After this long without a leader, which is longer than an election takes, calls fail at once instead of waiting.
 LEADERLESS_TIMEOUT_S = 4.0
-# The random bits in a process's first request number. Even with 2 ** 30 requests each, two processes of a node overlap
-# only once in 2 ** 31 times.
+# The random bits in a process's first request number, by which commands are matched with their results. Even with 2 **
+# 30 requests each, the numbers of two processes of a node overlap with a probability of only 2 ** -31.
 REQUEST_BITS = 62
-# The most operations in one log entry, which take about 10 ms to apply.
+# The limit on one log entry, in *operations*: a command's estimated cost, such as the number of jobs that it creates.
+# An entry of this size takes about 10 ms to apply.
 ENTRY_MAX_OPS = 4_000
 
 
@@ -157,7 +159,8 @@ class Engine:
         )
         self._update_may_lead()
         # Request numbers start at a random value, because a restart replays the entries of earlier processes, whose
-        # results must not match this process's requests. The clock would be unsafe for this, since it can be set back.
+        # results must not match this process's requests. Starting from the current time could repeat numbers, since the
+        # clock can be set back.
         first_request = 1 + environment.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
         self.lease_loop = LeaseLoop(machine=self.machine, submit=self.submit, clock=self.clock)
@@ -195,7 +198,7 @@ class Engine:
         )
         self._readiness = Readiness(self.replica, self._log, self.machine)
         self._chores = Chores(self._do_chores)
-        # The membership that the parts last received from `_sync_membership`.
+        # The membership that `_sync_membership` last passed on to the clock, the digest comparison and the reports.
         self._membership: Membership | None = None
         self._sync_membership()
         self._transport.report_for = self._report_for
@@ -250,9 +253,10 @@ class Engine:
     def submit_for_caller(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float
     ) -> None:
-        """Like `submit`, for a client's call: fails at once with NoQuorum if there has been no leader for a while.
+        """Like `submit`, for a client's call: fails at once with NoQuorum after LEADERLESS_TIMEOUT_S without a leader.
 
-        A lone job that is due at once may also be fired and leased in the same entry (`HeadStart`).
+        If the command creates a single job that is due at once, the commands that fire and lease it may be added to the
+        same entry (dispatch/head_start.py).
         """
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
@@ -271,7 +275,8 @@ class Engine:
         report = report_pb2.NodeReport.FromString(data)
         self._notes.reported(node_id, report, self.clock.monotonic())
         if node_id not in self.replica.membership.voters:
-            # Only voters count in the majorities below, and a learner is too far behind to dispatch.
+            # The clock, disk and digest checks below count only voters. A learner is still catching up, so it is given
+            # no shards to fire either.
             return
         if node_id not in self._peers:
             self._duties.review_now()
@@ -316,13 +321,14 @@ class Engine:
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:
-            # Only this process's duplicates are undone. A lease taken by an earlier process of this node may have
-            # reached a worker, and that worker's heartbeats show whether it did.
+            # Nobody waits for this result. It is undone only if this process proposed the command. A lease taken by an
+            # earlier process of this node may have reached a worker, and that worker's heartbeats show whether it did.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
                 self._undo_orphan(result)
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
-            # This entry has commands of an earlier process of this node, which may already have proposed the timings
-            # measured for them. They are discarded, so that they are not counted twice.
+            # This entry has commands of an earlier process of this node, so it is being replayed. Applying it has
+            # measured the wait and run times of its executions again, which that process may already have proposed for
+            # the queues' history. The measurements are discarded, so that they are not counted twice.
             self.machine.job_metrics.timings.take()
         self.lease_loop.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
@@ -397,8 +403,9 @@ class Engine:
     def _update_may_lead(self) -> None:
         """Lets the replica campaign only if this machine's clock is trusted, or as a last resort."""
         self.replica.may_lead = self.clock.may_lead
-        # A node that leads as a last resort stamps entries with the peers' time, which it must therefore know.
-        # `_on_peer_clock` soon makes it transfer the leadership.
+        # A node with a wrong clock leads as a last resort if it has entries that the other candidates lack. It then
+        # stamps entries with the peers' time, so it must have compared clocks with them. `_on_peer_clock` soon makes it
+        # transfer the leadership.
         self.replica.may_lead_as_last_resort = self.clock.is_checked
 
     def _on_peer_clock(self, node_id: int, wall_ms: int) -> None:
@@ -444,7 +451,7 @@ class Engine:
 
     @property
     def _dispatch_capacity(self) -> int:
-        """The credit of this node's workers: how many executions they hold or would take.
+        """The credit of this node's workers: how many executions they have leased or would accept.
 
         It is 0 during a graceful stop, although workers still send credit, so that the leader reassigns this node's
         shards.

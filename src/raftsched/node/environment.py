@@ -41,7 +41,8 @@ class EngineEnvironment:
     log_background: Background
     snapshot_background: Background
     listener: Listener
-    # Runs the scan of a verification, which may work for this fraction of the time.
+    # Runs the scan that verifies the node's data. The scan sleeps so as to work for only `verify_cpu_fraction` of the
+    # time.
     verify_background: Background = field(default_factory=InlineBackground)
     verify_cpu_fraction: float = 1.0
     # Measures the node's disk. None: the disk is never considered low.

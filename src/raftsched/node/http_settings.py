@@ -31,7 +31,7 @@ class HttpSettings:
     write_token: str = field(default="", repr=False)
     # Allows a port beyond loopback without TLS or a token.
     insecure: bool = False
-    # Whether `auth.enforce` is set. The node then checks roles itself, so the port needs no token files.
+    # Whether `auth.enforce` is set. Every caller then needs a role, so the port needs no `read_token` or `write_token`.
     is_enforced: bool = False
 
     def __post_init__(self) -> None:

@@ -14,12 +14,12 @@ BEHIND_AFTER_S = 5.0
 
 @dataclass(slots=True)
 class _Peer:
-    # The credit of the peer's workers (how many executions they hold or would take), and when the peer last reported
-    # it.
+    # The credit of the peer's workers (how many executions they have leased or would accept), and when the peer last
+    # reported it.
     credit: int
     reported_s: float
-    # The last time at which the peer reported that it had reached `expected_index`. At that moment, `expected_index`
-    # was raised to this node's own applied index.
+    # The peer's lag is measured against a target, `expected_index`. When the peer reports that it has applied that
+    # index, `kept_up_s` becomes the current time, and this node's own applied index becomes the next target.
     kept_up_s: float
     expected_index: int
 
@@ -45,8 +45,8 @@ class LivePeers:
     def credits(self, now_s: float, keeps_up: Callable[[int, float], bool]) -> dict[int, int]:
         """Returns the worker credit of each live peer.
 
-        A peer may be able to send but not receive, so `keeps_up(peer, since_s)` must confirm that it responds to Raft
-        too.
+        A peer may be able to send reports but not receive anything, so `keeps_up(peer, since_s)` must confirm that it
+        has also responded to the leader's Raft messages since that time.
         """
         since_s = now_s - SILENT_AFTER_S
         return {

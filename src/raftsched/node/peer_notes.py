@@ -7,7 +7,7 @@ from raftsched.internal.v1 import report_pb2
 from raftsched.node.reports import BETWEEN_FOLLOWERS_EVERY_S
 from raftsched.raft.replica import Replica
 
-# A member is shown as silent after it has missed this many seconds of reports.
+# A member is shown as silent after this long without a report, which is three of the longest intervals between reports.
 SILENT_AFTER_S = 3 * BETWEEN_FOLLOWERS_EVERY_S
 
 

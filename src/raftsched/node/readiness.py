@@ -38,12 +38,13 @@ class Readiness:
         self._is_reading = self._is_disk_stalled = self._is_disk_lagging = False
         # The number of probes that must still succeed before the node is ready.
         self._probes_needed = 1
-        # The index of the probe that made the node ready. Readers see that index only once the state is committed.
+        # The read index of the probe that made the node ready. The node counts as ready only once its store has
+        # committed that index, because readers do not see it before.
         self._caught_up_index = 0
         # The commit index that was known when the last probe began, and the earliest time for the next periodic probe.
         self._read_commit, self._read_at_s = 0, -math.inf
-        # The ticket of the flush that was in flight at the last step (0: none), and the time from which it counts as
-        # stalled.
+        # The ticket (sequence number) of the log flush that was in flight at the last step, or 0, and the time from
+        # which that flush counts as stalled.
         self._flush, self._stalled_at_s = 0, math.inf
         self._stepped_s = self._transferred_s = -math.inf
 
@@ -66,10 +67,11 @@ class Readiness:
     def step(self, now_s: float) -> float | None:
         """Checks the disk, and starts a probe or a leadership transfer if one is due.
 
-        Returns 0.0 if the replica needs a tick for that, and otherwise None.
+        Returns 0.0 if it started one, so that the engine steps again at once to send the messages, and otherwise None.
         """
-        # A process that was suspended finds old messages in its sockets, which look like an idle leader. So it must
-        # probe again.
+        # A node must probe again after it has lost its quorum, and after a long gap between steps. Such a gap means
+        # that the process was suspended. The old messages in its sockets would then make it look up to date with an
+        # idle leader.
         if not self._replica.has_quorum or now_s > self._stepped_s + STALLED_AFTER_S:
             self._probes_needed = max(self._probes_needed, 1)
         self._stepped_s = now_s

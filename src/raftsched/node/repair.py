@@ -29,7 +29,7 @@ class Findings:
     """The problems found in a stopped node's log and state. Each is "" if none was found.
 
     Corrupt values inside the state cannot be detected on one node alone. `raftsched cluster verify` finds them by
-    comparing the nodes, and the affected node records that in its corruption note.
+    comparing the nodes. The affected node records that in a marker file, its *corruption note* (corruption_note.py).
     """
 
     log_problem: str

@@ -1,7 +1,7 @@
 """Decides when a node sends its status report (internal.v1.NodeReport) to each other member.
 
-A report carries the node's applied index, digest, clock, disk space and worker credit. It is piggybacked on a Raft
-message where possible.
+A report carries the node's applied index, digest, clock, disk space, and the number of executions that its workers can
+take. It is piggybacked on a Raft message where possible.
 """
 
 from collections.abc import Callable, Iterable

@@ -25,11 +25,12 @@ from raftsched.store.records.feed_rows import META_FEED, FeedHead
 # The new cluster's log indexes must exceed all of the old cluster's: clients still pass the last index that they saw,
 # and fencing tokens derive from the index. The old cluster may be far beyond the backup, or may itself have been
 # restored from the same file. So the first index is derived from the time, at 4,096 entries per second, which is more
-# than any cluster writes. Nodes that are restored in different periods get different indexes, and the node with the
-# highest sends the others a snapshot.
+# than any cluster writes. The time is rounded down to a period of _PERIOD_S, so that nodes that are restored together
+# usually get the same index. If they do not, the node with the highest index sends the others a snapshot.
 _PERIOD_S = 256
 _ENTRIES_PER_PERIOD = 1 << 20
-# If the clock is behind the backup, the index jumps by this instead, past any entries that the old cluster wrote since.
+# If the index derived from the time is not above the backup's, as with a wrong clock, the backup's index is raised by
+# this instead. That is more entries than the old cluster can be expected to have written since.
 _INDEX_LEAP = 1 << 32
 
 
@@ -43,8 +44,8 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
     a file. Raises StoreCorrupt for a bad backup, or OSError. After a failure, the directory is unchanged. After an
     interruption, no node starts from it until it is restored again.
 
-    The restored nodes have no logs, so none of them has joined (`RaftLog.joined`). They elect their first leader
-    unanimously, as in any new cluster.
+    The restored nodes have no logs, so each is treated like a node that may have lost its disk (raft/recovery.py).
+    Their first election must therefore be unanimous, as in any new cluster.
     """
     staged = data_dir / RESTORING
     if staged.exists():
@@ -102,8 +103,9 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> None:
         state.applied_index = _new_index(state.applied_index)
         store.write.put(meta_keys.META_STATE, state.pack(), db=store.tables.meta)
         if store.write.get(META_FEED, db=store.tables.meta) is not None:
-            # Readers of the old change feed may have seen changes that the backup lacks, so their positions are
-            # invalidated.
+            # Clients that read the change feed (the stream of job events) keep a position in it. They may have seen
+            # events that the backup lacks, so the feed is made to start at the new index, which invalidates all old
+            # positions.
             store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
         store.commit()
     finally:

@@ -23,8 +23,9 @@ def warnings_of(
 ) -> tuple[str, ...]:
     """Returns one sentence for each risk.
 
-    `verification` is the node's latest verification. `waits_for` holds the members that it needs in order to recover
-    from an empty disk. `is_open` means that the cluster is known not to enforce roles.
+    `verification` is the node's latest check of its data for corruption. `waits_for` holds the members that must
+    respond before the node can recover from an empty disk. `is_open` means that the cluster is known not to enforce
+    roles.
     """
     found = []
     is_reachable = not is_loopback(split_address(config.listen)[0])

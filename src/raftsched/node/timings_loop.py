@@ -1,6 +1,6 @@
-"""The background loop that proposes the wait times and run times that this node has measured.
+"""The background loop that proposes the wait times and run times of executions, as this node has measured them.
 
-The state machine adds them to each queue's replicated history, which needs cluster level 3.
+The state machine adds them to each queue's replicated history, a time series for charts, which needs cluster level 3.
 """
 
 from itertools import count
@@ -13,15 +13,16 @@ from raftsched.state.machine import Machine
 
 # The interval between proposals. The engine steps at least once a second anyway, so this loop adds no wake-ups.
 EVERY_S = 5.0
-# The timeout outlasts an election. After it the measurements are dropped, which does not affect the history's counts.
+# The timeout outlasts an election. After it the times are dropped. The history's counts of executions stay correct,
+# because the state machine keeps those itself.
 _TIMEOUT_S = 60.0
 
 
 class TimingsLoop:
     """The engine steps this loop on every node.
 
-    Commands are numbered from `first_batch`, which must be far from the numbers of other nodes and of earlier
-    processes.
+    Commands are numbered from `first_batch`, and the state machine ignores a repeated number as a duplicate. So
+    `first_batch` must be far from the numbers of other nodes and of earlier processes.
     """
 
     def __init__(self, machine: Machine, submit: Submit, first_batch: int) -> None:

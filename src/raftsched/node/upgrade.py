@@ -1,8 +1,9 @@
 """Finishes a rolling upgrade by raising the cluster's level, and reports which nodes prevent that.
 
-The *level* is the replicated version of the cluster's behaviour and stored formats. The leader raises it once every
-member, including learners, is in contact, can run the next level, and does not pin the level (`upgrade_hold`). A node
-announces its release in the Hello of each connection, so that knowledge ends with the connection.
+The *level* is the replicated version of the cluster's behaviour and stored formats. The leader raises it with a
+SetLevel command once every member, including learners, is in contact, can run the next level, and does not pin the
+level (the setting `upgrade_hold`). A node announces its release whenever it connects. The release of a disconnected
+member counts as unknown, because it may come back with another one.
 """
 
 import logging

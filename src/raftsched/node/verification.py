@@ -48,8 +48,8 @@ class _ScanResult:
 class _Check:
     """One verification on this node, of the state at `index`. The background thread reads only `cancelled`.
 
-    `state` is a raftsched.v1.VerificationState. `result` is set once the scan has succeeded. `same` and `other` hold
-    the nodes whose hashes are equal to this node's, and different from it.
+    `state` is a raftsched.v1.VerificationState. `result` is set once the scan has succeeded. `same` holds the nodes
+    whose hashes equal this node's, and `other` those whose hashes differ.
     """
 
     index: int

@@ -1,4 +1,7 @@
-"""Makes the leader start a verification periodically, so that a corrupt node is found before there is a second."""
+"""Makes the leader periodically start a *verification*, in which all nodes check their data and compare its hashes.
+
+A corrupt node should be found and repaired while a majority is still intact.
+"""
 
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.internal.v1 import command_pb2
@@ -38,9 +41,10 @@ class VerifyTimer:
             self._submit(command_pb2.Command(verify=command_pb2.Verify()), 1, self._on_result)
 
     def _elapsed_ms(self, now_s: float) -> float:
-        """Returns the time since the last verification.
+        """Returns the time since the last verification began.
 
-        From cluster level 2 on, the replicated state keeps that across restarts.
+        From cluster level 2 on, the replicated state records that start. At level 1, only verifications since this
+        process started are known, and without one the time counts from the process's start.
         """
         since_ms, now_ms = self._machine.unverified_since_ms(), self._clock.wall_ms()
         # A start in the future was recorded before the clocks were corrected, and is ignored.

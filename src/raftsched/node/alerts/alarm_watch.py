@@ -21,10 +21,11 @@ from raftsched.v1.alert_pb2 import Alert
 
 MAX_STALLED_QUEUES = 100
 _QUEUES_PER_CHECK = 1_000
-# These conditions must last this long to raise an alarm, so that a restart or a late report raises none.
+# These conditions must last this long to raise an alarm, so that a node's restart or a delayed report of its clock
+# raises none. Other conditions raise theirs at once.
 RAISE_AFTER_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
-# A condition must be gone for this long before its alarm is resolved. By then a new leader has reports from the other
-# nodes.
+# A condition must be gone for this long before its alarm is resolved. A new leader sees some conditions only once the
+# other nodes have reported to it, and must not resolve their alarms before that.
 RESOLVE_AFTER_S = 3.0
 _OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING)
 
@@ -41,8 +42,8 @@ class AlarmWatch:
         self._machine = machine
         self._settings = settings
         self._certificates = certificates
-        # The conditions that differ from the open alarms. The key is (subject, whether the condition is present), and
-        # the value is the monotonic time since which it has differed.
+        # The alarms that should be raised or resolved. The key is (the alarm's kind with its node or queue, whether to
+        # raise it), and the value is the monotonic time since which that has been so.
         self._differs_since_s: dict[tuple[Subject, bool], float] = {}
         # The names of the queues that the current round of stall checks has yet to reach.
         self._queues: Iterator[str] = iter(())
@@ -100,9 +101,10 @@ class AlarmWatch:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
-        """Yields an alarm for each stalled queue.
+        """Yields an alarm for each stalled queue: one in which a ready execution has waited for
+        `queue_stalled_after_ms`.
 
-        Checks all queues that have an alarm, and the next batch of the others.
+        Checks all queues that have an alarm, and the next _QUEUES_PER_CHECK of the others.
         """
         limit_ms = self._settings.queue_stalled_after_ms
         if not limit_ms:

@@ -1,6 +1,8 @@
-"""The background loop that runs a node's alert watches, and proposes their findings as ReportAlerts commands.
+"""The background loop that looks for alerts to raise or resolve, and proposes them as ReportAlerts commands.
 
-Only one report is in flight at a time. Alerts need cluster level 2, and the loop is idle while the node is not serving.
+Three *watches* do the looking: `AlarmWatch` for conditions of the cluster, `JobWatch` for jobs that are overdue, and
+`SummaryWatch` for the alerts that stand in for many jobs at once. Only one report is in flight at a time. Alerts need
+cluster level 2, and the loop is idle while the node is not serving.
 """
 
 from collections.abc import Callable
@@ -50,8 +52,8 @@ class AlertLoop:
         self._is_busy = self._is_reporting = False
         self._alarms = AlarmWatch(machine, self._settings, self._certificates)
         self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
-        # The term for which the alarm watch was created, and the values for which the other two watches were. A watch
-        # is replaced when they change.
+        # The term for which the alarm watch was created. `_jobs_basis` is what the other two watches were created for:
+        # the term, the alert rules, and the progress of any clock rewind. A watch is replaced when its values change.
         self._alarms_term = 0
         self._jobs_basis: tuple[object, ...] = ()
 

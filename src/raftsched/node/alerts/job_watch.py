@@ -1,8 +1,9 @@
 """The leader's search for jobs that breach a timed alert rule, such as "runs too long" or "never started".
 
-A full scan checks every watched job once. After that, a job is checked again when its timer expires, or when the change
-feed shows that it has changed. Each step does a bounded amount of work. If the timers or the changed jobs exceed their
-limits, the excess is dropped and another full scan is scheduled.
+A full scan checks every job that a rule covers once, and sets a timer for the earliest time at which the job can breach
+a rule. After that, a job is checked again when its timer expires, or when it appears in the change feed, the stored
+list of the jobs that each log entry has changed. Each step does a bounded amount of work. Beyond MAX_TIMERS timers or
+MAX_CHANGED changed jobs, some are dropped, and another full scan is scheduled in their place.
 """
 
 import heapq
@@ -23,8 +24,9 @@ from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 
-# The work budget per step, for each of the three sources of jobs: timers, changes and the full scan. One unit is a job
-# without rules, which takes about 2 µs.
+# The work budget per step, for each of the three sources of jobs: timers, changes and the full scan. One unit is the
+# check of a job that no rule covers, which takes about 2 µs. The next two constants are the units for each execution
+# that is read, and for each rule that is checked.
 STEP_WORK = 600
 _EXECUTION_WORK = 4
 _SEARCH_WORK = 10
@@ -35,7 +37,8 @@ MAX_TIMERS = 50_000
 
 class _Timer(NamedTuple):
     at_ms: int
-    # The last result of `OverdueSearch.since` for each kind of rule, from which the next search continues.
+    # For each kind of rule: the time from which the last check counted the rule's threshold. The next check falls back
+    # on it if the execution concerned is too old to be found again.
     known: dict[int, Since | None]
 
 
@@ -71,7 +74,7 @@ class JobWatch:
         is_busy |= self._check_some(self._changed_jobs(), now_ms, report)
         if self._scan is not None and not self._check_some(self._scan, now_ms, report):
             self._scan = None
-        # The report may be lost or dropped, so its jobs are checked again.
+        # The report may be lost or rejected, so its jobs are checked again in the next step.
         for alert in [*report.raised, *(self._book.open[number] for number in report.resolved)]:
             self._changed[keys.pack_id(alert.job_id)] = None
         return is_busy or self._scan is not None or bool(self._changed)
@@ -168,8 +171,9 @@ class JobWatch:
             before = Since(alerts.ms_of(alert.since_time), alert.execution_id) if alert else known.get(message.kind)
             since = known[message.kind] = search.since(message.kind, before, is_open=alert is not None)
             if search.awaits_upstreams and message.kind != ALERT_KIND_RUNS_TOO_LONG:
-                # The change feed names only the upstream that changes, so this job is polled. A breach that begins
-                # after now cannot exceed the threshold before that next check.
+                # This job's breach depends on its upstream jobs. When one of those changes, the change feed does not
+                # name this job, so it is polled. Without an open alert, once per threshold is enough: a wait that
+                # begins after now cannot exceed the threshold sooner.
                 next_checks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
             # A new leader's clock may be slightly behind, which must not resolve an open alert.
             effective_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms

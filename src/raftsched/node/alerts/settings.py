@@ -101,7 +101,7 @@ class AlertSettings:
     authority: Path | None = None
     # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
     proxy: str = field(default="", repr=False, kw_only=True)
-    # The only directory from which alert channels may read their secrets.
+    # The only directory from which alert channels (the configured destinations of alerts) may read their secrets.
     secrets_dir: Path | None = field(default=None, kw_only=True)
     # A queue is stalled once a ready execution has waited this long. 0 disables the alarm.
     queue_stalled_after_ms: int = 300_000

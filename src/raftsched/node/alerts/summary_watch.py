@@ -1,7 +1,8 @@
 """The leader's search for summary alerts that can be resolved.
 
-When a rule exceeds its limits on alerts, one summary alert represents all further jobs that breach it (docs/alerts.md).
-The summary is resolved once it no longer represents any job.
+An alert rule may raise only a limited number of alerts per minute, and have only a limited number open. Beyond those
+limits, one *summary alert* represents all further jobs that breach the rule (docs/alerts.md). The summary is resolved
+once it no longer represents any job.
 """
 
 from collections.abc import Iterator
@@ -16,7 +17,8 @@ from raftsched.v1.alert_pb2 import Alert
 
 DEAD_LETTERS_PER_CHECK = 200
 _RUNS_FOR_SUCCESS = 16
-# JobWatch rechecks a job whose alert was rate-limited after one window. A timed rule's summary waits for that.
+# JobWatch checks a job whose alert was rate-limited again after WINDOW_MS, the period of the rate limit. The summary of
+# a timed rule (such as "runs too long") stays open this long, so that such jobs get their own alerts first.
 _RECHECK_MS = alerts.WINDOW_MS + 10_000
 
 
@@ -66,7 +68,10 @@ class SummaryWatch:
         return False
 
     def _is_unreported(self, rule: Rule, number: int) -> bool:
-        """Whether dead letter `number` breaches the rule, while its job has no alert and no later success."""
+        """Whether dead letter `number` breaches the rule, while its job has no alert of its own and no later success.
+
+        Only the job's newest _RUNS_FOR_SUCCESS executions are searched for a success.
+        """
         machine, view = self._machine, self._machine.view()
         dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
         job_key = keys.pack_id(dead_letter.job)
@@ -82,7 +87,11 @@ class SummaryWatch:
 
 
 def _calm_summaries(book: AlertIndex, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
-    """Yields the summaries with no older open alert, whose rules have kept within their limits for a whole window."""
+    """Yields each summary whose rule is within its limits again, and has no older alert open, together with the rule.
+
+    Two minutes (two windows of the rate limit) must have passed since the rule last reached that limit: the rest of
+    that window, and a whole window without reaching it.
+    """
     for summary in book.by_job.get(keys.NO_JOB, {}).values():
         rule = book.rule_of(summary)
         if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:

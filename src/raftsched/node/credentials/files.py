@@ -68,7 +68,8 @@ class Credentials:
     def peer_auth_methods(self) -> tuple[PeerAuth, ...]:
         """Returns the methods with which this node authenticates peers, in the order in which it tries them.
 
-        A cluster secret replaces certificates, except where its file has the line "none".
+        With a cluster secret file, these are its secrets. Only if that file has the line "none" does the node also
+        accept what it would without the file: certificates, or no authentication if TLS is off.
         """
         without_secret = self.tls.value.auth if self.tls else NO_AUTH
         auth_methods = self._secrets.value if self._secrets else (NO_AUTH,)
