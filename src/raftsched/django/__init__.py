@@ -1,8 +1,8 @@
-"""The Django app: add "raftsched.django" to INSTALLED_APPS, and decorate tasks with its `app`. See docs/django.md.
+"""The Django app: add "raftsched.django" to INSTALLED_APPS, and decorate tasks with `raftsched.django.app.task`.
 
 `sending.py` defers jobs until their transaction commits. `connections.py` manages database connections around each
 attempt, and snoozes executions during a database outage. `backend.py` and the `task_*.py` files implement
-`django.tasks`.
+`django.tasks`. See docs/django.md.
 """
 
 from raftsched.django.application import app

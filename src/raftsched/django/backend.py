@@ -75,7 +75,8 @@ class RaftschedBackend(BaseTaskBackend):
 
         if not _RESULT_ID.fullmatch(str(result_id)):
             raise TaskResultDoesNotExist(result_id)
-        # A relay registers a job before it deletes the outbox row, so checking the outbox first cannot miss a job.
+        # The outbox is checked before the cluster. The relay, which sends the outbox's rows, creates a job before it
+        # deletes the row. So in this order, a job that is being sent is found in one of the two places.
         deferred = deferred_job(job_name(result_id))
         if deferred is not None:
             return _result_of(unregistered_job(deferred))

@@ -25,7 +25,8 @@ _WARNING_INTERVAL_S = 10.0
 
 _persistent_threads: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
 _persistent_threads_lock = threading.Lock()
-# The latest executions that were snoozed for a lost connection although their database was reachable.
+# The ids of the latest executions that were snoozed for a lost connection although their database was reachable. These
+# are not snoozed again for that reason; see `snooze_for_outage`.
 _snoozed_once: deque[int] = deque(maxlen=1_000)
 _next_warning_s: dict[str, float] = {}
 
@@ -55,7 +56,8 @@ class ConnectionMiddleware:
     async def __aenter__(self) -> None:
         """Gives the attempt a dedicated thread for the ORM, so that a slow query does not block other coroutines."""
         async with contextlib.AsyncExitStack() as stack:
-            # An asynchronous test must keep asgiref's thread, because that thread has the test's transaction.
+            # An asynchronous Django test runs its ORM calls in one thread of asgiref, which has the test's transaction.
+            # In such a test the attempt gets no dedicated thread, since it would not see the test's data there.
             if asyncio.get_running_loop() not in AsyncToSync.loop_thread_executors:
                 await stack.enter_async_context(ThreadSensitiveContext())
             await sync_to_async(self.__enter__)()
@@ -81,8 +83,8 @@ class ConnectionMiddleware:
 def snooze_for_outage(context: Context, error: BaseException | None) -> None:
     """Raises Snooze, which uses no attempt, if the handler's error was caused by a lost database connection.
 
-    If the database is reachable again at once, each execution is snoozed only once, because the handler itself may be
-    what breaks the connection.
+    If the database is reachable again at once, the handler itself may be what breaks the connection, and would be
+    snoozed forever. In that case an execution is snoozed only once, and its further errors count as failures.
     """
     if not isinstance(error, OperationalError | InterfaceError):
         return
@@ -103,7 +105,8 @@ def _opened() -> list[BaseDatabaseWrapper]:
 def _is_lost(connection: BaseDatabaseWrapper) -> bool:
     """Whether the connection has died.
 
-    A deadlock or a statement timeout raises the same errors, but leaves it usable.
+    The class of the error does not show that: a deadlock or a statement timeout raises OperationalError too, but leaves
+    the connection usable.
     """
     if not connection.errors_occurred or connection.in_atomic_block:
         return False

@@ -9,7 +9,7 @@ from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME
 
 
 class OutboxRow(models.Model):
-    """A job that waits for a relay to send it to the cluster."""
+    """A job that waits to be sent to the cluster by a relay (`outbox/relay.py`)."""
 
     objects: ClassVar["models.Manager[OutboxRow]"]
 

@@ -14,12 +14,15 @@ from raftsched.outbox.table import Claimed, SetAside
 
 
 def relay() -> Relay:
-    """Returns a relay for the project's outbox and cluster."""
+    """Returns a relay, which sends the rows of the project's outbox to its cluster as jobs."""
     return Relay(_Rows(), app.client, **{str(name): span for name, span in settings().relay.items()})
 
 
 def all_rows() -> QuerySet[OutboxRow]:
-    """Returns the outbox's rows. Database routers are bypassed, because a read replica could miss recent claims."""
+    """Returns the outbox's rows.
+
+    Database routers are bypassed, because a lagging read replica would not show which rows a relay has just claimed.
+    """
     return OutboxRow.objects.using(settings().outbox_database)
 
 

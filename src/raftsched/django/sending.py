@@ -17,7 +17,7 @@ from raftsched.outbox.table import check_payload, new_rows
 
 
 class TransactionSender:
-    """Writes jobs into the outbox if the project has one.
+    """Writes jobs into the outbox if RAFTSCHED["OUTBOX"] is set.
 
     Otherwise sends them at the commit, or at once outside a transaction.
     """
@@ -53,8 +53,9 @@ class _AtCommit:
 
 
 def deferred_job(request_id: str) -> bytes | None:
-    """Returns the serialized job with this request id if it still waits for a commit in this thread, or in
-    the outbox.
+    """Returns the serialized job with this request id, if it has not been sent to the cluster yet.
+
+    Such a job waits for a commit in this thread, or is in the outbox.
     """
     for connection in connections.all(initialized_only=True):
         for _, callback, *_ in connection.run_on_commit:

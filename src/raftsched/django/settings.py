@@ -20,7 +20,8 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
     queues: tuple[str, ...] = ()
-    # The default is low because each running attempt may use a connection, and PostgreSQL allows 100 by default.
+    # The default is low because each running attempt may use a database connection, and PostgreSQL allows only 100
+    # connections by default.
     concurrency: pydantic.PositiveInt = 10
     modules: tuple[str, ...] = ("tasks",)
     outbox: bool = False

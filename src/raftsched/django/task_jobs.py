@@ -20,8 +20,8 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 JOB_SETTINGS = ("retry", "run_timeout")
-# The lowest Django priority that maps to each raftsched priority from 1 to 9. The steps are finer near 0, where most
-# users choose their values.
+# The lowest Django priority (-100 to 100) that maps to each raftsched priority from 1 to 9; -100 maps to 0. The steps
+# are finer near Django's default of 0, where most users choose their values.
 _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
 
 
@@ -34,9 +34,9 @@ class RaftschedTask(Task):  # type: ignore[type-arg]
 
 
 def job_name(result_id: str) -> str:
-    """Returns the name, and request id, of a result's job.
+    """Returns the name of the job behind a TaskResult, which is also the request id under which the job is created.
 
-    Django needs the result's id before the job has an id, so the job is looked up by name.
+    `enqueue` must return the result's id before the cluster has given the job an id, so the job is looked up by name.
     """
     return f"django-task-{result_id}"
 
@@ -52,9 +52,7 @@ def job_setting(task: Task[..., Any], name: str) -> Any:
 
 
 def job_spec(result: TaskResult[..., Any]) -> JobSpec:
-    """Builds the job. Raises InvalidField for a setting, and TypeError or ValueError for arguments that are
-    not JSON.
-    """
+    """Builds the job. Raises InvalidField for a bad setting, and TypeError or ValueError for non-JSON arguments."""
     task, run_timeout = result.task, job_setting(result.task, "run_timeout")
     run_after, enqueued_at = _aware(task.run_after), _aware(result.enqueued_at)
     payload = {

@@ -20,7 +20,7 @@ _STATUSES = {
     ExecutionState.CANCELLED: TaskResultStatus.FAILED,
 }
 _FAILURES = (AttemptOutcome.FAILED, AttemptOutcome.TIMED_OUT)
-# These outcomes use no attempt.
+# Attempts with these outcomes do not count towards the retry limit, and are omitted from the result.
 _UNCOUNTED = (AttemptOutcome.SNOOZED, AttemptOutcome.LEASE_LOST)
 
 
@@ -52,7 +52,7 @@ def fill_from_job(result: TaskResult[..., Any], job: Job) -> None:
 def fill_attempts(result: TaskResult[..., Any], execution: Execution) -> None:
     """Fills in the attempts.
 
-    The cluster keeps only the last ten; older ones appear with an empty worker id and no error.
+    The cluster keeps only an execution's last ten attempts. Older ones appear with an empty worker id and no error.
     """
     counted = [attempt for attempt in execution.attempts if attempt.outcome not in _UNCOUNTED]
     workers = {attempt.number: attempt.worker for attempt in counted}

@@ -28,8 +28,8 @@ from raftsched.django.task_api import (
 from raftsched.django.task_jobs import enqueued_result, job_setting
 from raftsched.django.task_results import fill_attempts, set_fields
 
-# The tasks by handler name. A job's handler is looked up here and never imported by name, because anyone who may create
-# jobs controls that name.
+# The tasks by handler name, which is the task's import path. A job's handler is looked up here and never imported,
+# because anyone who may create jobs could then make the worker import and run any function.
 _tasks: dict[str, Task[..., Any]] = {}
 _lock = threading.Lock()
 
@@ -47,7 +47,7 @@ def register(task: Task[..., Any]) -> None:
 def register_imported() -> None:
     """Registers the tasks of all imported modules, because `using(backend=...)` can send any of them to raftsched."""
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is type(sys)]
-    # `isinstance` would force the evaluation of Django's lazy objects.
+    # `isinstance` would force the evaluation of Django's lazy objects, so the value's type is tested instead.
     found = [value for names in modules for value in list(names.values()) if issubclass(type(value), Task)]
     for task in found:
         if task.module_path.isascii():

@@ -1,7 +1,8 @@
 """The transactional outbox: an application writes jobs to a table in its own transaction, and a relay sends them on.
 
-`table.py` defines the rows. `relay.py` sends them to the cluster, retries them, and sets aside those that need an
-operator. `sqlalchemy.py` and `django/outbox.py` implement the table. See docs/outbox.md.
+`table.py` defines the rows. `relay.py` sends them to the cluster and retries them. It *sets aside* a row that it cannot
+send, until an operator retries or discards the row. `sqlalchemy.py` and `django/outbox.py` implement the table. See
+docs/outbox.md.
 """
 
 from raftsched.outbox.relay import Relay

@@ -1,11 +1,12 @@
 """The relay, which sends the jobs in an outbox table to the cluster.
 
-Each round claims rows, registers each job under the row's request id, and deletes the row. A relay may crash at any
-point: its claim expires, and a later round repeats the request, which the cluster deduplicates. Claims only avoid
-duplicate work, so any number of relays may run.
+Each round *claims* some rows, so that other relays skip them for a while. It then registers each job under the row's
+request id, and deletes the row. A relay may crash at any point: its claim expires, and a later round repeats the
+request, which the cluster deduplicates by that id. Claims only avoid duplicate work, so any number of relays may run.
 
-The cluster forgets a request id after some days. A row that was first claimed longer ago could create a duplicate job.
-It is therefore *set aside*, like a row that the cluster rejects: it stays until an operator retries or discards it.
+The cluster forgets a request id after some days. A row that was first claimed before that may already have been sent,
+and sending it again could create a duplicate job. It is therefore *set aside*, like a row that the cluster rejects: it
+stays until an operator retries or discards it.
 """
 
 import asyncio
@@ -60,7 +61,8 @@ class Relay:
         client: The client that registers the jobs.
         poll: The polling interval while the outbox is empty, which is normally the longest that a job waits.
         claim: How long other relays skip a row that this relay has claimed.
-        memory: How long the cluster is sure to remember a request id. Keep it below `[retention] request_ids`.
+        memory: How long the cluster is sure to remember a request id. Keep it below the nodes' setting
+            `[retention] request_ids`.
 
     Durations are timedeltas or seconds. Raises InvalidField.
     """
@@ -162,16 +164,15 @@ class Relay:
                 stop.wait(_LONGEST_PAUSE_S)
 
     def _claim(self) -> Sequence[Claimed]:
-        # After a PermissionDenied, the relay claims nothing until its token may create jobs. Otherwise it would keep
-        # rows from relays that can send them.
+        # After a PermissionDenied, the relay claims nothing until its token may create jobs. Otherwise its claims would
+        # keep the rows from other relays, whose tokens may be allowed to.
         if self._denial is not None and "CreateJob" not in self._client.who_am_i().calls:
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
         return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
 
     def _send(self, claimed: Sequence[Claimed]) -> int:
-        """Registers the jobs of claimed rows, and deletes or sets aside each row. Returns the number of jobs
-        registered.
+        """Registers the jobs of claimed rows, deletes or sets aside each row, and returns the number registered.
 
         If a row fails with a transient error, the other rows are still processed, and the error is raised afterwards.
         """
@@ -209,7 +210,7 @@ class Relay:
 def _was_registered_and_removed(error: RaftschedError) -> bool:
     """Whether the request was a repeat whose job has since been deleted.
 
-    A missing upstream raises JobNotFound too, but with a field.
+    A job that names a missing upstream job gets JobNotFound too, but that error's `field` names the request's field.
     """
     return isinstance(error, JobNotFound) and not error.field
 

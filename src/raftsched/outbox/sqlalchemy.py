@@ -1,4 +1,8 @@
-"""Implements the transactional outbox for SQLAlchemy 2, with blocking and asynchronous sessions. See docs/outbox.md."""
+"""Implements the transactional outbox for SQLAlchemy 2, with blocking and asynchronous sessions.
+
+An application writes jobs to a table in its own transaction, and a *relay* sends them to the cluster after the commit.
+See docs/outbox.md.
+"""
 
 import asyncio
 import contextlib

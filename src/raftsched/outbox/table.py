@@ -1,6 +1,7 @@
-"""Defines the rows of an outbox table, and the operations that a relay performs on them.
+"""Defines the rows of an outbox table, and the operations with which a *relay* sends them to the cluster as jobs.
 
-A relay *claims* a row to keep other relays from sending it for a while. It *sets aside* a row that needs an operator.
+A relay *claims* a row to keep other relays from sending it for a while. It *sets aside* a row that the cluster rejects,
+or that it cannot safely send again, until an operator retries or discards the row.
 
 | Column | Contents |
 |---|---|
@@ -78,17 +79,17 @@ class Table(Protocol):
         """
 
     def delete(self, rows: Sequence[Claimed]) -> None:
-        """Deletes the rows. It must match request ids as well as ids, because SQLite and MySQL may reuse a deleted
-        row's id.
+        """Deletes the rows.
+
+        It must match request ids as well as ids. Another relay may have deleted a row already, and SQLite and MySQL may
+        reuse its id for a new job, which would be lost.
         """
 
     def set_aside(self, row: Claimed, error: str) -> None:
         """Sets the row aside with the error. It must match the request id too, like `delete`."""
 
     def count(self) -> tuple[int, int | None, int]:
-        """Returns the number of waiting rows, the earliest `written_ms` among them, and the number of rows
-        set aside.
-        """
+        """Returns the number of waiting rows, their earliest `written_ms`, and the number of rows set aside."""
 
     def rows_set_aside(self) -> Sequence[SetAside]: ...
 
@@ -109,7 +110,7 @@ def now_ms() -> int:
 def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -> list[dict[str, Any]]:
     """Returns the column values of one row for each job.
 
-    Raises InvalidField now, while the transaction can be rolled back.
+    Raises InvalidField for an invalid job, so that the application learns of it while it can still roll back.
     """
     key = convert.request_id(request_id)
     keys = [key] if len(specs) == 1 else [f"{key}#{number}" for number in range(len(specs))]

@@ -1,4 +1,8 @@
-"""`manage.py raftsched_outbox`: runs a relay, shows the outbox, and retries or discards rows that are set aside."""
+"""`manage.py raftsched_outbox`: shows the outbox, runs a relay, and retries or discards rows that are set aside.
+
+A *relay* sends the outbox's rows to the cluster as jobs. It *sets aside* a row that the cluster rejects, or that it
+cannot safely send again. See docs/outbox.md.
+"""
 
 import contextlib
 import signal

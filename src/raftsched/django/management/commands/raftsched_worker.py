@@ -1,4 +1,7 @@
-"""`manage.py raftsched_worker`: runs `raftsched worker` for the project's tasks, and the outbox's relay if enabled."""
+"""`manage.py raftsched_worker`: runs `raftsched worker` for the project's tasks.
+
+If RAFTSCHED["OUTBOX"] is set, it also runs a relay, which sends the outbox's rows to the cluster as jobs.
+"""
 
 import contextlib
 from typing import Any
@@ -41,11 +44,13 @@ class Command(BaseCommand):
             raise CommandError(f"no installed app has a task in a module named {' or '.join(settings().modules)}")
         app.queues = settings().queues or app.queues
         if settings().outbox:
-            # The relay starts in a hook, because the app's node addresses are final only after the options are applied.
+            # The relay starts in the worker's start hook and not here, because it must connect to the nodes that
+            # `--nodes` names, and `raftsched worker` applies that option later.
             running = contextlib.ExitStack()
             app.on_start(lambda: running.enter_context(relay().running()))
             app.on_stop(running.close)
-        # RAFTSCHED_NODES must not override the setting here, since it does not in the project's other processes.
+        # `raftsched worker` would fall back on the environment variable RAFTSCHED_NODES. The app's addresses are passed
+        # instead, so that the Django setting takes precedence, as it does in the project's other processes.
         options["nodes"] = options["nodes"] or app.addresses
         main.main(["worker", "raftsched.django:app", *_arguments(options)], prog_name="raftsched")
 
