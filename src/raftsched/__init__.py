@@ -18,8 +18,8 @@ else:
     def __getattr__(name: str) -> object:
         if name == "__version__":
             return import_module("raftsched.version").VERSION
-        # `from raftsched import model` calls this function first, and must not load the SDK. So only capitalized names
-        # do.
+        # `from raftsched import model` calls this function before it imports the submodule, and must not load the SDK.
+        # The SDK's classes are capitalized and submodules are not, so only a capitalized name loads it.
         if name[:1].isupper() and name in (sdk := import_module("raftsched.client")).__all__:
             return getattr(sdk, name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

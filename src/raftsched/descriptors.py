@@ -1,4 +1,4 @@
-"""Reads protobuf descriptors in a way that works with all supported versions of protobuf."""
+"""Provides `is_list`, which tests whether a protobuf field is repeated, in all supported versions of protobuf."""
 
 from collections.abc import Callable
 from operator import attrgetter

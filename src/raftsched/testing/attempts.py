@@ -44,8 +44,8 @@ class Ran:
 class HandlerCall:
     """A pending call of a handler.
 
-    The worker's runner creates it on the node's event loop, and awaits `outcome`. The test's thread makes the call with
-    `make` or `amake`, using the runner's context variables.
+    The SDK's code that runs an attempt creates it on the node's event loop, in place of calling the handler, and awaits
+    `outcome`. The test's thread makes the call with `make` or `amake`, using that attempt's context variables.
     """
 
     def __init__(self, handler: Handler, context: Context) -> None:
@@ -80,7 +80,8 @@ class HandlerCall:
                 self.cancel = lambda: None
                 task.cancel()
         elif asgiref := sys.modules.get("asgiref.sync"):
-            # Django keeps the transaction of an asynchronous test in the thread that asgiref chooses.
+            # If asgiref is loaded, it chooses the thread, because Django keeps an asynchronous test's transaction in
+            # that thread.
             await asgiref.sync_to_async(self.make)()
         else:
             await asyncio.to_thread(self.make)

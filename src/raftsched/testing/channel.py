@@ -122,7 +122,7 @@ class _Call:
 
     def _on_node(self, call: Callable[..., object], *arguments: object) -> None:
         try:
-            # The context is empty, because a real node cannot see its caller's context variables either.
+            # The call runs with empty context variables, because a real node cannot see its caller's either.
             self._node.loop.call_soon_threadsafe(call, *arguments, context=contextvars.Context())
         except RuntimeError:
             self._responses.put_nowait(_closed())

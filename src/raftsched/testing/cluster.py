@@ -33,10 +33,11 @@ Until = timedelta | float | datetime
 
 _MS = timedelta(milliseconds=1)
 _LATEST = datetime(9000, 1, 1, tzinfo=UTC)
-# The timeout is long because the node's thread does not respond while it applies a large batch, or is paused in a
-# debugger.
+# The timeout of calls to the node. It is long because the node's thread does not respond while it applies a large
+# batch, or is paused in a debugger.
 _NODE_TIMEOUT_S = 3_600.0
-# The client's timeout for waiting on a job. A test that waits for a job which nothing runs should fail, not hang.
+# The limit, in real seconds, on a client's wait for a job's result. A test that waits for a job which nothing runs
+# should fail, not hang.
 LONGEST_WAIT_S = 10.0
 _WAIT_ADVICE = "A LocalCluster runs handlers only within run_one, run_until_idle and advance."
 
@@ -155,7 +156,10 @@ class LocalCluster:
         return await self._awork(until)
 
     def jump(self, until: Until) -> None:
-        """Moves the clock in one step and runs nothing, as if the cluster had been down. Schedules then catch up."""
+        """Moves the clock in one step and runs no handler, as if the cluster had been down.
+
+        Each recurring job treats the ticks in between as missed, according to its catch-up policy.
+        """
         self._check_idle()
         self._on_node(_jump(self._node, self._end_ms(until)))
 
@@ -246,7 +250,7 @@ class LocalCluster:
     def _on_node(self, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine on the node's thread, and waits for its result.
 
-        The context is empty, so handlers get none of the test's context variables, as on a real worker.
+        It starts with empty context variables, so that handlers get none of the test's, as on a real worker.
         """
         return contextvars.Context().run(self._thread.submit, work).result(_NODE_TIMEOUT_S)
 

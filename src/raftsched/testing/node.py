@@ -85,8 +85,9 @@ class _SteppedCore(Core):
         self._clock = clock
         # True while rounds are scheduled or running.
         self.is_busy = False
-        # True while a WorkerSession is exchanging its own messages. A wake-up then skips the engine's deferred work,
-        # and the session calls `quiesce` when it needs that work done.
+        # A wake-up normally calls `quiesce`, which also does the work that the engine has deferred by a timer. This
+        # flag is true while a WorkerSession (worker_session.py) exchanges messages with the node. A wake-up then does
+        # only the work that is due, and the session calls `quiesce` itself when it needs the rest.
         self.skips_deferred_work = False
         environment = EngineEnvironment(
             clock=clock,
@@ -97,12 +98,14 @@ class _SteppedCore(Core):
             listener=self,
         )
         self._take_engine(_ThrowawayEngine(config, environment))
-        # This disables the periodic status snapshot, which is needed only when a core's thread hangs.
+        # A core regularly saves a copy of its status, to serve if its thread hangs. This core has no thread, so that is
+        # disabled.
         self._view_s = math.inf
 
     def quiesce(self) -> None:
-        """Does all work that is due at the current wall time, including work that the engine has deferred
-        by a timer.
+        """Does all work that is due at the current wall time, including work that the engine has deferred by a timer.
+
+        It advances the monotonic clock, so that those timers expire, until no more entries are applied.
         """
         self.is_busy = True
         self.do_due_work()
@@ -134,8 +137,8 @@ class _SteppedCore(Core):
     def _wake(self) -> None:
         if not self.is_busy:
             self.is_busy = True
-            # The context is empty, so that the node's log lines are not captured as output of the handler that made the
-            # call.
+            # The call runs with empty context variables. Otherwise, if a handler's API call caused the wake-up, the
+            # node's log lines would be captured as that handler's output.
             self._loop.call_soon(self._on_wakeup, context=contextvars.Context())
 
     def _flush_to_loop(self) -> None:
@@ -181,7 +184,8 @@ class LocalNode:
     def next_event_ms(self) -> int:
         """Returns the next time at which something fires or expires.
 
-        It is at most a day ahead, so that the leader computes further cron ticks in time.
+        It is at most a day ahead. The leader extends each cron schedule's tick table as time passes, and a longer step
+        could pass the table's end.
         """
         machine = self.core.machine
         times_ms = (machine.next_due_ms(range(keys.SHARDS)), machine.next_deadline_ms(), self.now_ms + DAY_MS)

@@ -13,8 +13,8 @@ from raftsched.testing.worker_session import WorkerSession, has_ready
 
 # This many attempts without the clock moving indicate handlers that send jobs to each other endlessly.
 MAX_ATTEMPTS_PER_INSTANT = 20_000
-# A node ends a stream that sends too many messages per second, so a session is replaced after this many attempts. An
-# attempt takes two messages, and sometimes a few more.
+# A node ends a worker's stream after MAX_MESSAGES_PER_S messages in a second, so a session is replaced before it has
+# sent that many. An attempt takes two messages, and sometimes a few more; the limit allows for eight.
 _MAX_ATTEMPTS_PER_SESSION = MAX_MESSAGES_PER_S // 8
 
 
@@ -57,8 +57,9 @@ class WorkLoop:
                     return
                 refills_ms = (time_ms for time_ms in self._refills_ms if time_ms > node.now_ms)
                 node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
-                # A session quiesces the core itself before it concludes that there is no work. But only a worker with
-                # ready executions gets a session, so the core is quiesced here for the others.
+                # After the clock has moved, the node must finish all work that is now due (`quiesce`), which may make
+                # executions ready. A worker's session does that before it concludes that there is no work. But only a
+                # worker that already has ready executions gets a session, so it is done here if any worker has none.
                 if not all(has_ready(node, worker) for worker in self._workers):
                     node.core.quiesce()
         finally:

@@ -1,7 +1,7 @@
-"""Connects a worker to the local node while the clock is frozen, using the SDK's real session, runners and ack buffer.
+"""Connects a worker to the local node while the clock is frozen, using the SDK's real code to run and report attempts.
 
-It replaces `client/worker/link.py`, whose heartbeats and credit depend on the machine's clock. It leases one execution
-at a time, so attempts run in exactly the cluster's order.
+It replaces `client/worker/link.py`, which times heartbeats and requests for work by the machine's clock. It leases one
+execution at a time, so attempts run in exactly the cluster's order.
 """
 
 import asyncio
@@ -32,15 +32,16 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def has_ready(node: LocalNode, worker: Worker) -> bool:
     """Whether the worker's queues have ready executions.
 
-    They may still be throttled, or need handlers that it lacks.
+    The worker may still get none: they may be throttled by a limit, or need handlers that it lacks.
     """
     return any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
 
 
 class _Relayed(HandlerRegistry):
-    """Wraps a worker's handlers for the runners.
+    """Wraps a worker's handlers for the SDK's *runners*, the tasks that run attempts.
 
-    Each wrapper passes its call to the WorkerSession, and awaits the outcome.
+    A wrapper does not call its handler. It passes the call to the WorkerSession, for the test's thread to make, and
+    awaits the outcome.
     """
 
     def __init__(self, handlers: HandlerRegistry, session: "WorkerSession") -> None:
@@ -108,7 +109,8 @@ class WorkerSession:
         if self._call is None:
             core.quiesce()
             await self._until_quiet()
-        # The commit makes all changes so far visible to the handler's own API calls.
+        # API reads see applied entries only once the store has committed them, so this makes all changes so far visible
+        # to the handler's own API calls.
         core.machine.commit()
         self._wants_lease, core.skips_deferred_work = False, self._call is None
         return self._call
@@ -194,7 +196,8 @@ class WorkerSession:
         if self._wants_lease:
             self._session.take(batch)
         else:
-            # Another thread has sent a job just as the session ends, so the unwanted lease is released.
+            # The lease arrived after `lease` had returned None, because another thread sent a job just then. Nothing
+            # would run it in this session, so it is released.
             self._session.release(batch.token, batch.execution_ids)
 
     # The SDK's session and the runners call the methods below.
