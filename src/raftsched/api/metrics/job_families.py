@@ -26,8 +26,8 @@ MAX_QUEUES = 30
 MAX_NAMESPACES = 12
 MAX_LIMITS = 15
 MAX_JOBS = 35
-# A job is prioritized as overdue only after this grace period, so that a job that is simply running does not displace
-# another job's series.
+# Only MAX_JOBS jobs get series of their own, the longest overdue first. A job is overdue once this long has passed
+# since a scheduled time without a success, so that a job that is simply running does not displace another.
 _OVERDUE_AFTER_MS = 60_000
 
 
@@ -122,7 +122,11 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
     """Yields the gauges that are read from the store: backlog age, totals, dead letters and paused jobs."""
     counts, due_ms = cluster.counts(view), cluster.oldest_due_ms(view)
     behind_ms = 0 if due_ms is None else max(0, now_ms - due_ms)
-    yield gauge("fire_behind_seconds", "The age of the oldest due job that has not fired.", behind_ms / 1000)
+    yield gauge(
+        "fire_behind_seconds",
+        "How long the oldest due job has waited to be turned into an execution.",
+        behind_ms / 1000,
+    )
     yield gauge("jobs", "Registered jobs.", counts.jobs)
     yield gauge("executions_running", "Executions that are leased to workers.", view.state().leased)
     yield gauge("state_bytes", "The size of the stored state.", view.used_bytes)
@@ -133,7 +137,7 @@ def stored(view: View, now_ms: int) -> Iterator[Metric]:
 
 
 def watched(view: View, now_ms: int) -> Iterator[Metric]:
-    """Yields the last success and the next run of up to MAX_JOBS individual jobs."""
+    """Yields the gauges of individual jobs, for up to MAX_JOBS jobs that have the label raftsched/metrics=true."""
     jobs = stored_counts.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MAX_JOBS)
     for name, text, times_ms in (
         (
@@ -142,7 +146,11 @@ def watched(view: View, now_ms: int) -> Iterator[Metric]:
             [job.last_success_ms for job in jobs],
         ),
         ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),
-        ("awaited_run", "The job's first scheduled time since its last success.", [job.awaited_ms for job in jobs]),
+        (
+            "awaited_run",
+            "The job's first scheduled time after its last success. If it is long past, the job is overdue.",
+            [job.awaited_ms for job in jobs],
+        ),
     ):
         yield gauges(
             f"job_{name}_timestamp_seconds",

@@ -24,7 +24,11 @@ def consensus(vitals: Vitals) -> Iterator[Metric]:
     )
     yield gauge("applied_index", "The last Raft entry that the node has applied.", view.applied_index)
     yield gauge("commit_index", "The last Raft entry known to be committed.", view.commit_index)
-    yield gauge("proposals_pending", "Commands of the node that wait for a result.", vitals.proposals_pending)
+    yield gauge(
+        "proposals_pending",
+        "Changes that the node has proposed to Raft, and that have no result yet.",
+        vitals.proposals_pending,
+    )
     yield gauges(
         "peer_round_trip_seconds",
         "The time that a peer last took to respond to the leader. Only the leader reports it.",
@@ -40,7 +44,9 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     free, room, reserve = vitals.disk or (None, None, None)
     yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
     yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
-    yield gauge("disk_reserve_bytes", "The space that is reserved for existing jobs.", reserve)
+    yield gauge(
+        "disk_reserve_bytes", "The free space below which the node counts as low on space: `disk_reserve`.", reserve
+    )
     yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)
 
 
@@ -58,7 +64,7 @@ def setup(vitals: Vitals) -> Iterator[Metric]:
     )
     yield gauges(
         "build_info",
-        "Always 1.",
+        "Always 1; the labels carry the information.",
         ["version", "level", "cluster_id", "node_id"],
         {(view.version, str(view.level.current), view.cluster_id, str(view.node_id)): 1},
     )

@@ -23,7 +23,7 @@ auth_options = option_group(
     click.option(
         "--auth-enforce/--no-auth-enforce",
         default=None,
-        help="Enforce roles on this node, whatever the cluster's access mode.  [default: off]",
+        help="Enforce roles on this node, even if `auth enforce` has not been run for the cluster.  [default: off]",
     ),
     click.option(
         "--auth-user-header",

@@ -65,8 +65,8 @@ _PATH = HomePath(path_type=Path)
     multiple=True,
     envvar="RAFTSCHED_PEERS",
     metavar="ID=HOST:PORT",
-    help="Id and address of a cluster member; repeat for each. This node may be omitted if the others can connect "
-    "to its --listen address.",
+    help="Id and address of a cluster member; repeat for each. This node need not be listed if the others can "
+    "connect to its --listen address.",
 )
 @click.option(
     "--config",
@@ -81,9 +81,10 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--new-cluster/--no-new-cluster",
     default=None,
-    help="With an empty data directory, --new-cluster bootstraps a cluster without waiting for existing members to "
-    "connect, and --no-new-cluster only joins an existing cluster.  [default: bootstrap unless a member of an existing "
-    "cluster connects; a single node waits 5s for that]",
+    help="What a node with an empty data directory does. By default, it bootstraps a new cluster unless a member of an "
+    "existing cluster connects to it. A node without peers first waits 5s for such a connection, because it may be a "
+    "member that has lost its disk. --new-cluster skips that wait. --no-new-cluster never bootstraps, and only joins "
+    "an existing cluster.",
 )
 @click.option(
     "--session-ttl",
@@ -202,8 +203,8 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
             advice += "again (docs/operating/corruption.md)"
             if isinstance(error, ImpossibleState):
-                # If all nodes hit the same error, it is a bug rather than disk corruption, and no node could rebuild
-                # the others.
+                # If all nodes stop with the same error, the cause is a bug rather than disk corruption. Repairing them
+                # all would leave no node with the data to rebuild the others.
                 advice += (
                     ". If the other nodes stop with the same error, the cause is not corruption: leave all directories "
                     "unchanged"

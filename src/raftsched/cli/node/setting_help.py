@@ -15,7 +15,8 @@ class SettingHelp(NamedTuple):
 # By the setting's key, with its table before a dot.
 SETTINGS_WITHOUT_OPTION = {
     "started_after": SettingHelp(
-        "How long a handler runs before its worker reports it. The execution is LEASED until then, and RUNNING after.",
+        "How long a handler runs before its worker reports that it has started. The execution is LEASED until then, "
+        "and RUNNING after.",
         '"500ms"',
     ),
     "drain_grace": SettingHelp(
@@ -32,11 +33,12 @@ SETTINGS_WITHOUT_OPTION = {
     ),
     "verify_every": SettingHelp('How often all nodes check their data for corruption; "0s" means never.', '"7d"'),
     "routes": SettingHelp(
-        "Addresses at which this node reaches other nodes' peer ports, if they differ from the usual ones, as with a "
-        'forwarded port: 2 = "127.0.0.1:9102".'
+        "By node id, the address at which this node reaches another node, if that is not the other node's port in "
+        '`peers` plus 10,000. For example, 2 = "127.0.0.1:9102" reaches node 2 through a forwarded port.'
     ),
     "upgrade.alarm_after": SettingHelp(
-        "How long an old or absent member may block an upgrade before the alarm NODE_BEHIND is raised.", '"1h"'
+        "How long an outdated or disconnected member may block an upgrade before the alarm NODE_BEHIND is raised.",
+        '"1h"',
     ),
     "alerts.allow_emails": SettingHelp('Addresses to which alerts may be sent; "@example.com" allows a whole domain.'),
     "alerts.authority": SettingHelp("PEM file with CAs to trust for alert delivery, in addition to the system's."),
@@ -65,8 +67,8 @@ SETTINGS_WITHOUT_OPTION = {
     ),
     "retention.audit_age": SettingHelp('How long audit records are kept; "0s" means forever.', '"365d"'),
     "retention.audit_records": SettingHelp(
-        "How many audit records are kept; 0 means no limit. Creates of one-off jobs and all other changes each get "
-        "this many.",
+        "How many audit records are kept; 0 means no limit. Records of the creation of one-off jobs are counted "
+        "separately, with the same limit, so that they cannot push out the other records.",
         "1000000",
     ),
 }
