@@ -73,7 +73,8 @@ SETTINGS = (
     Setting("queue", "queue", Topic.QUEUEING,
             "Queue from which workers take the job.  [default: default]"),
     Setting("priority", "priority", Topic.QUEUEING,
-            "Higher priorities are leased first, except for every tenth execution.  [default: 0]",
+            "Higher priorities are leased first. So that lower ones do not starve, every tenth execution leased from "
+            "a queue is taken from them.  [default: 0]",
             bounds=(0, limits.PRIORITY_MAX), written=(0, limits.PRIORITY_MAX)),
     Setting("tenant", "tenant", Topic.QUEUEING,
             "Owner of the job; tenants are served round-robin within a priority.",

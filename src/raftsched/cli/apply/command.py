@@ -1,6 +1,8 @@
 """`raftsched apply`: sends the resources that files declare to the cluster, and prints what changed.
 
-The files are validated here. The cluster compares them with its state and makes the changes (`api/apply/`).
+A resource is a named job, workflow, calendar or limit. It belongs to the application that the files name under their
+top-level key `application`. The files are validated here. The cluster compares them with its state and makes the
+changes (`api/apply/`).
 """
 
 import json

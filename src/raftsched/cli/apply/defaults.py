@@ -27,7 +27,8 @@ def has_expression(job: dict[str, Any]) -> bool:
 def applicable(given: dict[str, Any], inherited: Collection[str], key_path: KeyPath) -> dict[str, Any]:
     """Returns the settings in `given`, minus the `inherited` ones that the job's kind of schedule cannot have.
 
-    A schedule that is written in the job itself replaces an inherited schedule.
+    A schedule that is written in the job itself replaces an inherited schedule. `key_path` is the job's place in the
+    file, for warnings.
     """
     if any(given.get(key, []) != [] and key not in inherited for key in SCHEDULES):
         given = {key: value for key, value in given.items() if key not in SCHEDULES or key not in inherited}
@@ -40,8 +41,8 @@ def applicable(given: dict[str, Any], inherited: Collection[str], key_path: KeyP
     else:
         inapplicable = ["rule", *_CRON_ONLY, *_RECURRING_ONLY, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
     dropped = [key for key in inapplicable if key in inherited]
-    # A dependent step needs no warning: it runs on the schedule of the workflow's root steps, which keep these
-    # settings.
+    # A dependent step needs no warning. It runs only after the workflow's root steps, and they keep the restricting
+    # settings that they inherit.
     if not given.get("depends_on") and (missed := [key for key in dropped if key in _RESTRICTING and given[key]]):
         warn(f"{path_of(key_path)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
     return {key: value for key, value in given.items() if key not in dropped}

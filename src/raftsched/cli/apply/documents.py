@@ -32,7 +32,10 @@ _UNDECODED_LINE = re.compile(r"^([^\n\udc80-\udcff]*+)[\udc80-\udcff].*", re.MUL
 
 
 class Format(NamedTuple):
-    """The two functions of a format's reader: `outline` scans a text, and `documents` parses it."""
+    """The two functions of a format's reader.
+
+    `outline` yields the keys and line number of each value, without parsing the values. `documents` parses the text.
+    """
 
     outline: Callable[[str], Outline]
     documents: Callable[[str], Iterator[Any]]
@@ -55,8 +58,9 @@ class Document:
     content: Any
 
     def locate(self, key_path: KeyPath) -> str:
-        """Returns "file:line" for the value at `key_path`, or for its nearest enclosing table if the value
-        is missing.
+        """Returns "file:line" for the value at `key_path`, such as ("jobs", "nightly", "cron").
+
+        If the value is missing, the line is that of its nearest enclosing table.
         """
         line = line_of(self.format.outline(self.text), self.number, key_path)
         return f"{self.file}:{line}" if line else self.file
@@ -128,7 +132,8 @@ def _decode_comments(text: str) -> str:
     if not has_undecoded(text):
         return text
     for line in _UNDECODED_LINE.finditer(text):
-        # A # that is followed by a quote may be inside a string, so it does not count as the start of a comment.
+        # If a quote comes later on the line, the # may be inside a string, so it does not count as the start of a
+        # comment.
         sign = max(line[1].rfind(" #"), line[1].rfind("\t#"))
         if not line[1].lstrip().startswith(("#", "//")) and (sign < 0 or re.search("[\"']", line[0][sign:])):
             number = text.count("\n", 0, line.start()) + 1

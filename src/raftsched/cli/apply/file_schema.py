@@ -114,8 +114,8 @@ _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["sta
 def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = False) -> JobSpec:
     """Builds a JobSpec from the parsed fields in `given`, which it modifies.
 
-    `is_read_once` is true for workflow files. Only they may contain times such as "tomorrow 9am", which would mean a
-    different time at each `apply`.
+    `is_read_once` is true for the file of `workflow create`. Only that file may contain times such as "tomorrow 9am".
+    An `apply` file is applied again and again, and would then mean a different time on each day.
     """
     zone = given.pop("time_zone", None)
     times = {key: _time(given[key], zone, (*key_path, key), is_read_once=is_read_once) for key in TIMES if key in given}
@@ -133,7 +133,10 @@ def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = F
 
 
 def _scheduled(value_type: ValueType, value: Any, key_path: KeyPath) -> dict[str, Any]:
-    """Parses the fields of a job or step, drops inherited ones that do not apply, and requires a schedule."""
+    """Parses the fields of a job or step, and requires a schedule.
+
+    Fields that the YAML merge key `<<` brought in are dropped if the job's kind of schedule cannot have them.
+    """
     given: dict[str, Any] = value_type.convert(value, key_path)
     if isinstance(value, SharedMapping):
         given = applicable(given, value.inherited, key_path)
@@ -181,7 +184,7 @@ def _days(value: Any, key_path: KeyPath) -> Iterator[date]:
 
 _WORKFLOW = {
     "nodes": resources(ValueType(table(_SHARED | EDGES, required=["handler"]).schema, _node)),
-    "adopt_id": whole_number().with_description("The id of a workflow without a name that this workflow takes over."),
+    "adopt_id": whole_number().with_description("The id of an existing workflow without a name, which gets this name."),
 }
 _CALENDAR = {
     "dates": ValueType(_TEXTS.schema, _days).with_description(

@@ -1,6 +1,7 @@
-"""Spells out the durations and dates in resources, so that `apply --dry-run` can show how it interpreted them.
+"""Spells out the durations and dates in `apply` files, so that `apply --dry-run` can show how it interpreted them.
 
-For example, `every = "6M"` is shown as "6 minutes", in case the author meant months.
+For example, `every = "6M"` is shown as "6 minutes", in case the author meant months. A resource is a job, workflow,
+calendar or limit that a file declares. A key path names a value within it, such as `retry.max_backoff`.
 """
 
 import re

@@ -27,12 +27,18 @@ def looks_like_json(text: str) -> bool:
 
 
 def is_safe_as_yaml(text: str) -> bool:
-    """Whether a text that is not valid JSON keeps its meaning as YAML. For example, a job behind // would not."""
+    """Whether a text that is not valid JSON keeps its meaning as YAML.
+
+    For example, YAML has no // comments, so a job that is commented out with // could be read as a real one.
+    """
     return _MISREAD_BY_YAML.search(re.sub(_STRING, '""', text)) is None
 
 
 def outline(text: str) -> Outline:
-    """Yields the key path and line of each value, without parsing the values."""
+    """Yields the key path and line of each value, without parsing the values.
+
+    A key path lists the keys and list indexes that lead to the value.
+    """
     key_path: list[str | int] = []
     follows_key = False
     for token, line in with_lines(_TOKEN, text):
@@ -57,7 +63,8 @@ def outline(text: str) -> Outline:
 def documents(text: str) -> Iterator[Any]:
     """Yields the text's single document, unless the text is blank. Raises ParseError.
 
-    Numbers, booleans and null are returned as Unquoted text, so that a label or a name may be written as a number.
+    Numbers, booleans and null are returned as Unquoted, a string that its field converts later. So a label or a name
+    may be written as a number, and still be read as text.
     """
     if text.strip():
         yield parse(text, is_typed=False)

@@ -1,4 +1,7 @@
-"""Collects the resources that an application's files declare, and maps the cluster's errors back to file and line."""
+"""Collects the resources that the files of one `apply` declare: jobs, workflows, calendars and limits.
+
+It also maps the cluster's errors about a resource back to the file and line that declare it.
+"""
 
 import re
 from collections import defaultdict
@@ -21,7 +24,7 @@ Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec
 _KEYS = {"expression": "cron", "more_expressions": "more_crons", "start_delay": "start", "end_delay": "end"}
 # These components of an API field path have no counterpart in a file.
 _WRAPPERS = ("job", "name", "schedule", "calendar")
-# A request may be 16 MiB, and each calendar day takes 12 bytes of it.
+# The limit on the days of all calendars together. They travel in one request of at most 16 MiB, at 12 bytes a day.
 _MAX_DAYS = 1_400_000
 
 

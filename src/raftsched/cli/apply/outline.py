@@ -1,7 +1,7 @@
 """Works with a file's outline: the key path and line number of each value, without the values themselves.
 
-Each format's reader streams an outline, which takes constant memory even for a huge file. The outline is used before
-parsing to enforce size limits, and after an error to find the line of a key.
+The JSON, TOML and YAML readers of `apply` each stream an outline, which takes constant memory even for a huge file. The
+outline is used before parsing to enforce size limits, and after an error to find the line of a key.
 """
 
 import codecs
@@ -16,8 +16,8 @@ KeyPath = tuple[str | int, ...]
 Outline = Iterator[tuple[list[str | int], int]]
 
 MAX_DEPTH = 64
-# This limit must allow the 100,000 resources of one `apply`, and the 131,072 list items that fit into a 256 KiB
-# payload.
+# The limit on the entries of one list or table. It must allow the 100,000 jobs that one `apply` may declare, and a
+# payload of 256 KiB that is a list of 131,072 one-digit numbers.
 MAX_ENTRIES = 200_000
 MAX_VALUES = 2_500_000
 # Files below this size are decoded without a prior check: they need little memory even at four bytes per character.

@@ -20,9 +20,11 @@ _NOTES = {EnsureOutcome.ALREADY_RAN: "already ran", EnsureOutcome.IN_USE: "kept 
 
 
 def print_results(results: Sequence[Ensured], *, dry_run: bool, read: InterpretedTimes) -> None:
-    """Prints each resource that is not simply unchanged, or that stays paused, and then the totals.
+    """Prints each resource (job, workflow, calendar or limit) that is not simply unchanged, or that stays paused, and
+    then the totals.
 
-    In a dry run, `read` says how each resource's times were interpreted. These lines are printed below the resource.
+    In a dry run, `read` has each resource's durations and dates in words, such as "6 minutes" for "6M". These lines are
+    printed below the resource.
     """
     for result in results:
         if result.outcome != EnsureOutcome.UNCHANGED or result.paused:

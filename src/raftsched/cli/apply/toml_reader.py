@@ -35,7 +35,10 @@ def looks_like_toml(text: str) -> bool:
 
 
 def outline(text: str) -> Outline:
-    """Yields the key path and line of each value. Raises LimitExceeded if there are more than MAX_TABLES tables."""
+    """Yields the key path and line of each value. Raises LimitExceeded if there are more than MAX_TABLES tables.
+
+    A key path lists the keys and list indexes that lead to the value, such as ["jobs", "nightly", "exclude", 2].
+    """
     key_path: list[str | int] = []
     # A stack of key path lengths: first that of the current [table] header, then one for each open bracket.
     depths = [0]
@@ -72,7 +75,8 @@ def outline(text: str) -> Outline:
 def _enter_key(key_path: list[str | int], depth: int, parts: list[str]) -> Iterator[int]:
     """Rewrites `key_path` from index `depth` on to the dotted key `parts`, one part at a time.
 
-    After each part that changes the path, and after the last part, yields the number of parts that remain.
+    It pauses by yielding after each part that changes the path, and after the last part, so that the caller can report
+    the tables that a key such as `a.b.c` implies. The yielded value is the number of parts that remain.
     """
     for number, part in enumerate(parts):
         rest = len(parts) - number - 1

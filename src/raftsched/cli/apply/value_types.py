@@ -127,11 +127,14 @@ def by_name(value_type: ValueType) -> ValueType:
 def resources(value_type: ValueType) -> ValueType:
     """Returns the type of a table that maps names to resources, such as `jobs`.
 
-    An entry whose name begins with "x-" is ambiguous: it may be a YAML template, or a real resource such as a job named
-    x-ray. It is a resource if it repeats its name under the key `name`. It is a template, and is ignored, if it is not
-    a table, has a YAML anchor, or contains anchors but none of a resource's identifying keys.
+    An entry whose name begins with "x-" is ambiguous. It may be a template, which only holds YAML for other entries to
+    reuse, or a real resource such as a job named x-ray. It is a resource if it repeats its name under the key `name`.
+    It is a template, and is ignored, if it is not a table or has a YAML anchor. It is also a template if it contains
+    anchors but none of the keys that identify a resource: the required keys, such as `handler`, or any known key if
+    none is required.
 
-    Any other "x-" entry is applied with a warning. No alias can refer to it, so it is not a template.
+    Any other "x-" entry is applied with a warning. It has no anchor for an alias to refer to, so it cannot be a
+    template.
     """
     identifying_keys = value_type.schema.get("required") or value_type.schema["properties"]
 
@@ -232,7 +235,7 @@ def _refuse_missing(value: Any, key_path: KeyPath) -> None:
 
 
 def _has_any_key(value: Any, keys: Collection[str]) -> bool:
-    """Whether the table has one of `keys`, either directly or along the chain of its first nested tables."""
+    """Whether the table has one of `keys`, or its first value is a table that has one, and so on recursively."""
     if not isinstance(value, dict) or not value:
         return False
     return not value.keys().isdisjoint(keys) or _has_any_key(next(iter(value.values())), keys)

@@ -15,7 +15,8 @@ from raftsched.cli.apply.outline import MAX_DEPTH, KeyPath, LimitExceeded, Outli
 from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.input_warnings import warn
 
-# This limit is higher than that of written values, since many jobs may share one large block of defaults.
+# The limit on a file's values once its aliases are expanded. It is higher than the limit on the values as written
+# (`outline.MAX_VALUES`), since many jobs may share one large block of defaults.
 _MAX_EXPANDED_VALUES = 5_000_000
 _QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
 _BLANK = "write a blank after the colon"
@@ -65,7 +66,9 @@ def _syntax_hint(text: str, line: int) -> str:
 
 
 def outline(text: str) -> Outline:
-    """Yields the key path and line of each value, without building the values."""
+    """Yields the key path (the keys and list indexes that lead to it) and line of each value, without building the
+    values.
+    """
     key_path: list[str | int] = []
     follows_key = False
     for event in _events(text):
@@ -100,7 +103,8 @@ class _Builder:
 
     def __init__(self, text: str) -> None:
         self.events = _events(text)
-        # Maps each anchor of the current document to its value, and to the weight that an alias of it adds.
+        # Maps each anchor of the current document to its value, and to the amount that each alias of it adds to
+        # `_weight`.
         self.anchors: dict[str, tuple[Any, int]] = {}
         self._text = text
         self._anchors_seen = 0
@@ -134,7 +138,8 @@ class _Builder:
             value = self._mapping(event, key_path)
         self._weight += 1
         if event.anchor:
-            # An alias copies the entries but not the anchor flags, since those would make it look like a template.
+            # `apply` ignores an entry named "x-…" that has an anchor, as a mere template. An alias is a use of the
+            # template, so its copy omits `has_anchor` and `contains_anchors`.
             aliased = SharedMapping(value, value.inherited) if isinstance(value, SharedMapping) else value
             self.anchors[event.anchor] = aliased, self._weight - weight_before
             self._anchors_seen += 1
@@ -174,7 +179,9 @@ class _Builder:
             raise ParseError(f"a key must be text; {_QUOTES}", line)
         if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
             problem = f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key"
-            # Payloads, labels and templates may have any key. Elsewhere, a commented-out job might be scheduled.
+            # A key such as `// nightly` is usually an attempt to comment out a job, which would then be scheduled
+            # anyway. So it is an error, except where any key is legal: in payloads, labels and the top-level "x-"
+            # entries that hold anchors.
             is_template = any(str(part).startswith("x-") for part in key_path[:1])
             if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
                 raise ParseError(problem, line)
