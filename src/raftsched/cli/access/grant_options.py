@@ -18,7 +18,7 @@ grant_options = option_group(
         "--role",
         type=Keyword([role.lower() for role in Role if role != Role.UNSPECIFIED]),
         required=True,
-        help="The role to give.",
+        help="The role to give; docs/operating/access.md lists what each role may do.",
     ),
     # This option reads no environment variable: the scope of a grant must not depend on the shell that created it.
     click.option(
@@ -46,13 +46,16 @@ grant_options = option_group(
     ),
     click.option("--note", default="", help="Free-text note, shown by `token list`."),
     click.option(
-        "--rate", type=WholeNumber(1), metavar="N", help="Maximum calls per second at each node.  [default: 5000]"
+        "--rate",
+        type=WholeNumber(1),
+        metavar="N",
+        help="Maximum calls per second that the caller may make to each node.  [default: 5000]",
     ),
     click.option(
         "--streams",
         type=WholeNumber(1),
         metavar="N",
-        help="Maximum number of open streams at each node.  [default: 10000 for a worker, else 200]",
+        help="Maximum streams that the caller may have open at each node.  [default: 10000 for a worker, else 200]",
     ),
 )
 
