@@ -1,7 +1,7 @@
 """Adds a bulk mode to commands such as `job pause`, which otherwise act on the ids that they are given.
 
-With a filter or --all, the command counts the matches, asks for confirmation, starts a bulk action in the cluster, and
-reports its progress.
+With a filter or --all, the command counts the matches, asks for confirmation, and starts a bulk action: the cluster
+changes all matches in the background. The command then reports the progress.
 """
 
 import functools
@@ -65,11 +65,12 @@ class _BulkOptions:
 
 
 def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> Callable[[Command], Command]:
-    """Decorates a command like `connects`, and adds the filter options and a bulk mode of the given `kind`.
+    """Decorates a command like `connects`, which adds the connection options, and adds the filter options and a bulk
+    mode of the given `kind`.
 
-    `naming` lists the command's parameters that select jobs or executions directly. If one is given, the decorated
-    function runs. Otherwise a bulk action starts instead. With `lists_all`, the decorated function also handles --all
-    without other options.
+    `naming` lists the command's parameters that select jobs or executions directly, by id or name. If one is given, the
+    decorated function runs. With a filter or --all, a bulk action starts instead. With `lists_all`, a plain --all,
+    without a filter or any other bulk option, also goes to the decorated function.
     """
     _, _, noun = WORDS[kind]
 
