@@ -1,12 +1,16 @@
-"""Measures how much time a calendar closes, so that the user notices a misread file before jobs stop running."""
+"""Measures how much time a calendar closes, so that the user notices a misread file before jobs stop running.
+
+A calendar lists closed days and time windows, in which the schedules that use it do not fire.
+"""
 
 from bisect import bisect_left
 from collections.abc import Collection
 from datetime import date, datetime
 
 _YEAR_DAYS = 365
-# Weekends, public holidays and a summer break together close less than half of a year. A break lasts less than a
-# quarter of a year.
+# A calendar is suspicious if, within 365 days, it closes more than _MOST_DAYS_A_YEAR days: weekends, public holidays
+# and a summer break together close fewer. It is also suspicious if it closes at least _LONGEST_BREAK_DAYS days, and
+# these fill more than _BREAK_FRACTION of the span from the first to the last: no holiday break is that long.
 _MOST_DAYS_A_YEAR = 183
 _LONGEST_BREAK_DAYS = 90
 _BREAK_FRACTION = 0.7

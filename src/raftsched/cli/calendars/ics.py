@@ -1,4 +1,7 @@
-"""Parses iCalendar files (RFC 5545) into a calendar: all-day events become closed days, and other events windows."""
+"""Parses iCalendar files (RFC 5545) into a calendar, the times at which schedules must not fire.
+
+All-day events become closed days. Other events become windows, which are closed spans of time.
+"""
 
 import re
 from collections import defaultdict
@@ -19,7 +22,8 @@ YEARS_BACK = 5
 YEARS_AHEAD = 10
 _DAY = timedelta(days=1)
 _CALENDAR_UNITS = re.compile(r"([0-9]+)([WD])", re.IGNORECASE)
-# Every date falls on every weekday within this many years.
+# A time zone's rule is tested over this many years. Every date falls on every weekday within them, so even a rule that
+# names both a date and a weekday matches at least once.
 _PROBED_YEARS = 40
 # The icalendar library raises any of these for malformed or repeated properties.
 _LIBRARY_ERRORS = (ValueError, TypeError, OverflowError, AttributeError, LookupError)
@@ -166,7 +170,8 @@ def _repetitions(
         until = rule["UNTIL"][0]
         if not isinstance(until, date):
             raise ValueError("UNTIL must be a date or time")
-        # A far UNTIL is ignored: converting the last hours of the year 9999 to a zone east of UTC would overflow.
+        # An UNTIL in or after the year of `latest` is ignored. It may be the end of the year 9999, which would overflow
+        # when it is converted to a zone east of UTC.
         if until.year < latest.year:
             latest = _wall_time(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
     # Some programs write "forever" as a year far in the future.

@@ -1,4 +1,4 @@
-"""Detects CSV columns which show that not every row of a calendar file is a closed day.
+"""Detects CSV columns which show that not every row of a calendar file is a closed day, on which jobs must not run.
 
 A status column says whether each day is open or closed, as in `2030-01-02,open`. A region column says where a holiday
 applies. If such a column were ignored, jobs would be skipped on working days, so `text.py` asks the user to choose rows
@@ -6,8 +6,8 @@ with --where.
 
 The heuristics rely mostly on structure, so that they work in any language. A column with two or three repeating values
 counts as a status column, unless its values follow from the date (weekday names) or name holidays. A column of holiday
-categories can look the same. It counts as a status column unless its title is known to be harmless, so an unknown word
-causes an error message rather than a wrong calendar.
+categories can look the same. It too counts as a status column, unless its title is a known word such as "type". So an
+unknown title causes an error message rather than a wrong calendar.
 """
 
 import re
@@ -24,9 +24,11 @@ from raftsched.cli.parsing.dates import DATE_PATTERN, MONTH
 _INSPECTED_CELLS = 200_000
 _FEW_VALUES = 3
 _SOME_VALUES = 6
-# A table lists "nearly every day" if it covers this fraction of its date range. Working days alone cover five of seven.
+# A table lists "nearly every day" if it covers this fraction of its date range. The fraction is below five of seven, so
+# that a table of all working days counts too.
 _DAILY_FRACTION = 0.6
-# No run of individually named holidays lasts longer than this. A longer dense table probably includes open days.
+# A table that lists nearly every day for longer than this probably includes open days, since no run of individually
+# named holidays lasts so long. A plain list without columns gets the longer limit of a vacation.
 _LONGEST_HOLIDAY_DAYS = 13
 _LONGEST_VACATION_DAYS = 60
 # Values up to this length may be yes/no words, such as "nein", rather than holiday names.
@@ -154,7 +156,10 @@ def find_ambiguities(table: Table, spans: dict[int, tuple[date, date]], *, has_e
 
 
 def is_region(table: Table, at: int) -> bool:
-    """Whether the title of column `at` suggests regions. Filtering on such a column does not remove open days."""
+    """Whether the title of column `at` suggests regions.
+
+    A --where on such a column does not separate open from closed days, so the other columns must still be inspected.
+    """
     return _REGION_TITLE.search(title_of(table.names[at])) is not None
 
 
@@ -190,14 +195,15 @@ def _follows_date(column: _Column) -> bool:
         return False
     pairs = {(value, day) for value, days in column.days.items() for day in days}
     if all(value.isdecimal() and len(value) <= 4 for value in column.days):
-        # A constant offset is allowed, because years may be counted in another era.
+        # A constant offset is allowed, because years may be counted in another era, such as the Japanese one.
         is_year = len({day.year - int(value) for value, day in pairs}) == 1
         if is_year or any(all(int(value) == getattr(day, part) for value, day in pairs) for part in ("month", "day")):
             return True
     if all(re.fullmatch(MONTH, value) or re.fullmatch(_YEARS, value) for value in column.days):
         return True
     weekdays = {(value, day.weekday()) for value, day in pairs}
-    # Values that never repeat would trivially map one-to-one to weekdays, although they are probably holiday names.
+    # If no value repeats, a few rows can pair each value with its own weekday by chance. Such values are probably
+    # holiday names, not weekday names.
     repeats = len(column.days) < column.rows
     return repeats and len(weekdays) == len(column.days) == len({weekday for _, weekday in weekdays})
 
@@ -210,7 +216,8 @@ def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
     for column in columns:
         repeated = column.rows - different_days
         unexplained = sum(len(days) - len(set(days)) for days in column.days.values())
-        # Dates also repeat when two holidays coincide, but the values of a name column then rarely repeat.
+        # Dates also repeat when two holidays coincide. For the column to count as regions, at least a tenth of the rows
+        # must repeat a date, and the column's values must occur 1.5 times on average, which names rarely do.
         is_common = repeated * 10 >= column.rows and len(column.days) * 1.5 <= column.rows
         if is_common and unexplained * 4 < repeated and not _says_open(column):
             return column
@@ -247,7 +254,8 @@ def _is_status_column(column: _Column, has_name_column: bool, daily_days: int, t
         if "" in column.days or (len(commonest) * 4 > column.rows and _count_runs(commonest) > 1):
             return True
     if not column.has_few_values:
-        # In a table of two or three rows, even the values of a status column need not repeat.
+        # `has_few_values` requires values that repeat. In a table of two or three rows, even those of a status column
+        # need not.
         is_flag = column.rows <= _FEW_VALUES and column.has_codes and "0" in column.days
         return is_flag and table.delimited and not (column.is_text or has_name_column)
     if not table.delimited:
@@ -266,8 +274,8 @@ def _is_status_column(column: _Column, has_name_column: bool, daily_days: int, t
 
 
 def _may_be_category(column: _Column, has_name_column: bool) -> bool:
-    """Whether a column that is not a status column still sorts the rows into a few categories, one of which may be
-    open.
+    """Whether a column that is not a status column still sorts the rows into a few categories, one of which may denote
+    open days.
     """
     if column.has_few_values and (_CATEGORY_TITLE.search(column.title) or not column.title):
         return True
@@ -294,7 +302,8 @@ def _has_holiday_names(column: _Column) -> bool:
         return False
     if _recurs_yearly(column):
         return True
-    # If the value changes between two consecutive days, it may instead denote the first open day after a holiday.
+    # Holiday names are not assumed if two consecutive days have different values, since the second value may denote the
+    # first open day after a holiday.
     values = {day.toordinal(): value for value, days in column.days.items() for day in days}
     return all(values.get(day + 1, value) == value for day, value in values.items())
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 from raftsched.cli.parsing.dates import DATE_PATTERN, MONTH, normalize_text, unsupported_date_hint
 
 DELIMITERS = "\t;,|"
-# Matches a number other than a year. A heading may mention a year, but any other number may belong to a date in an
-# unsupported format, so its line must not be skipped.
+# Matches a number other than a year. A heading, which is skipped, may mention a year. A line with any other number may
+# contain a date in an unsupported format, so it must not be skipped.
 NUMBER_BUT_YEAR = re.compile(r"(?<![\da-zA-Z])(?!(?:19|20)\d\d(?!\d))\d")
 START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
 
@@ -158,8 +158,9 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
         if (date_column and title_of(date_column) in titles) or (
             has_titles and any(_DATE_TITLE.search(title) or START_TITLE.search(title) for title in titles)
         ):
-            # A later candidate wins only if its delimiter differs. The earlier line was then a heading that resembled a
-            # header. With the same delimiter, the later line is a second header row, such as one of units.
+            # Of two lines that look like the header, the later one wins only if its delimiter differs: the earlier one
+            # was then a heading above the table. With the same delimiter, the later line is a second header row, such
+            # as one of units.
             header = header if header and header[1] == delimiter else (index, delimiter)
     return header
 

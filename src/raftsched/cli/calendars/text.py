@@ -1,7 +1,8 @@
-"""Parses plain-text and CSV calendar files. Each line has a day, a range of days or a window, and optionally a name.
+"""Parses plain-text and CSV calendar files, which list the times at which schedules must not fire.
 
-A line that may contain a date is either parsed or rejected, never skipped silently. Only headings and headers above the
-first date are skipped.
+Each line has a day, a range of days or a window (a span between two times of day), and optionally a name. A line that
+may contain a date is either parsed or rejected, never skipped silently. Only headings and headers above the first date
+are skipped.
 """
 
 import csv
@@ -105,7 +106,8 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
         for ambiguity in find_ambiguities(
             table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends
         ):
-            # --date-column explicitly asks for one day from every row, so the error becomes a warning.
+            # The check suspects that not every row is one closed day. With --date-column the user has asked for one day
+            # from every row, so the error becomes a warning.
             if ambiguity.is_fatal and not options.date_column:
                 raise ValueError(ambiguity.message)
             content.warnings.append(ambiguity.message)
@@ -195,7 +197,8 @@ def _entries(
             f"({listed([table.label(at) for at in dated])}); choose one with --date-column, "
             "and add --end-column if another holds the last day of each range"
         )
-    # Cells with times are kept, so that a row which covers a few hours is rejected instead of closing the whole day.
+    # Cells with a time of day are kept in the text, where `_add_entry` rejects them. If they were dropped, a row that
+    # covers a few hours would close the whole day.
     return {
         number: "; ".join(cell for at, cell in enumerate(row) if at in dated or is_time(cell))
         if dated
@@ -206,8 +209,8 @@ def _entries(
 
 def _starts_and_ends(table: Table, dated: list[int], options: TextOptions) -> tuple[list[int], list[int]]:
     titles = [title_of(name) for name in table.names]
-    # An end column counts even if none of its dates can be parsed, so that its rows are rejected instead of being
-    # shortened to one day.
+    # A column with a title such as "end" counts even if none of its dates can be parsed. Its rows are then rejected,
+    # instead of being shortened to their first day.
     ends = [
         at
         for at, title in enumerate(titles)
