@@ -44,7 +44,8 @@ class CertificateDirectory:
         earlier = self._bundle() if is_next else []
         ca = signing.new_ca(days)
         make_directory(self._path)
-        # The bundle is written before the key, so that it contains the key's certificate even after a crash.
+        # The bundle is written before the key. A crash between the two then leaves the old key, whose certificate is
+        # still in the bundle, rather than a new key without a certificate.
         _write_certificates(self._bundle_file, [ca.certificate, *earlier])
         _write_key(self._key_file, ca.key)
         return {self._bundle_file: ca.certificate}
