@@ -182,7 +182,8 @@ def _backup_order(connection: Connection, client: SyncClient) -> Sequence[str]:
     status = client.status()
     addresses = {node.id: node.address for node in sorted(status.nodes, key=lambda node: node.id)}
     leader = addresses.get(status.leader or 0)
-    # Several given addresses are sorted too, since RAFTSCHED_NODES usually lists the whole cluster.
+    # The leader also comes last among addresses that the user gave, since RAFTSCHED_NODES usually lists the whole
+    # cluster.
     return sorted(connection.nodes or addresses.values(), key=lambda address: address == leader)
 
 
@@ -268,7 +269,8 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
 def _refuse_if_used(data_dir: Path) -> None:
     """Raises Failure if the directory already contains a node's files."""
-    # An identity file is allowed if an interrupted restore left it behind.
+    # The identity file, which names the directory's node and cluster, is allowed if an interrupted restore left it
+    # behind.
     own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
     for name in (*own, "log", "state", corruption_note.NAME):
         if (data_dir / name).exists():

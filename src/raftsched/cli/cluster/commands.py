@@ -1,7 +1,8 @@
 """`raftsched cluster status`, and the `cluster` command group.
 
 The command asks every node for its own status, because a single node's view may be stale. Cluster-wide facts come from
-the best-informed node. The health verdict is the nodes' assessment of the whole cluster, including its jobs.
+the best-informed node: the leader, or else the one that has applied the most entries. One node is also asked for the
+health verdict, its assessment of the whole cluster, including the jobs.
 """
 
 from collections.abc import Iterator, Sequence
@@ -96,9 +97,10 @@ def status(connection: Connection) -> None:
 def _health(
     reports: list[NodeReport], unhealthy: list[int], credentials: grpc.ChannelCredentials | None
 ) -> ClusterHealth:
-    """Fetches the health verdict, preferring serving and well-informed nodes.
+    """Fetches the health verdict from one node, preferring those that serve, and among them the best-informed.
 
-    That node may not have noticed yet that one of the nodes in `unhealthy` is down, so HEALTHY then becomes UNKNOWN.
+    `unhealthy` has the ids of the nodes that this command found down or not serving. The node that gives the verdict
+    may not have noticed them yet, so if there are any, HEALTHY becomes UNKNOWN.
     """
     ranks = {
         one.dial_address: (one.id not in unhealthy, _freshness(one.status)) for one in reports if one.status is not None

@@ -1,7 +1,7 @@
 """Collects each member's own status, for `cluster status`, `cluster verify` and `cluster backup`.
 
-A member is contacted at its cluster address, and at the addresses that the user gave. The latter matter when the
-cluster addresses are unreachable, as through a forwarded port.
+The command calls each member's cluster address, which is the one in the membership list, and also the addresses that
+the user gave. The latter matter when the cluster addresses are unreachable, as through a forwarded port.
 """
 
 from concurrent.futures import ThreadPoolExecutor
@@ -68,7 +68,11 @@ def ask_nodes(known: ClusterStatus, connection: Connection) -> list[NodeReport]:
 
 
 def _report_of(node: NodeStatus, responses: dict[str, ClusterStatus | str]) -> NodeReport:
-    """Finds the node's status among the responses by address, preferring the one from its cluster address."""
+    """Builds the report of `node` from the response that carries its node id.
+
+    `responses` maps each address that was called to the status that it returned, or to an error text. If the node
+    responded at several addresses, its cluster address is preferred.
+    """
     own = responses[node.address]
     for dial_address, status in ((node.address, own), *responses.items()):
         if not isinstance(status, str) and status.node == node.id:

@@ -37,8 +37,9 @@ _INTACT = "SAME"
 class NodeVerdict:
     """One node's verification result so far.
 
-    `verdict` is the name of a VerificationState without its prefix, or one of the constants above. `last_response_s` is
-    the monotonic time of the node's last response.
+    `verdict` is the name of the API's VerificationState without its prefix, or one of the constants above. "SAME" means
+    intact and equal to the majority; `_MEANINGS` explains the others. `last_response_s` is the monotonic time of the
+    node's last response.
     """
 
     id: int
@@ -157,8 +158,8 @@ def _poll(
 def _give_up_on_unreachable(verdicts: Sequence[NodeVerdict], waited_s: float) -> None:
     """Gives up on nodes that this command cannot reach and whose results no peer has relayed.
 
-    A corrupt node sends its peers no result, so waiting could last forever. The timeout is three times the duration of
-    the slowest reachable node, plus a margin.
+    A corrupt node sends its peers no result, so waiting could last forever. The nodes have the same data, but may
+    differ in speed. So the timeout is three times as long as the slowest reachable node took to verify, plus a margin.
     """
     asked = [one for one in verdicts if one.dial_address]
     if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in asked):
@@ -191,8 +192,8 @@ def _ask(
         return
     try:
         with cluster_stub(one.dial_address, credentials) as stub:
-            # The status is fetched first. If the node has applied the entry but then knows of no verification, it must
-            # have restarted.
+            # The status is fetched before the result. A node begins to verify when it applies the entry at `index`. So
+            # if the status shows that entry as applied, and the node later knows of no verification, it has restarted.
             status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata())
             if status.health == cluster_pb2.NODE_HEALTH_STALLED:
                 raise NodeNotReady("Its disk or its core thread hangs.")
