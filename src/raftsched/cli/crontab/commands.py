@@ -41,7 +41,7 @@ from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownN
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
 _SHOWN_RUNS = 3
-# A recurring job in one of these states may still run, so its name is still taken.
+# A recurring job in one of these states may still run. The import ignores jobs in other states, and reuses their names.
 _UNFINISHED_STATES = (JobState.SCHEDULED, JobState.PAUSED)
 
 
@@ -149,7 +149,8 @@ def import_crontab(
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
     if sync and not namespace:
-        # With an unset shell variable as --namespace, --sync would cancel jobs in "default".
+        # This refuses an empty --namespace, as from an unset shell variable. It would select "default", and --sync
+        # would cancel jobs there.
         refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
         try:
@@ -213,7 +214,8 @@ def import_crontab(
 
 
 def _refuse_if_user_column(entries: Sequence[Entry], *, has_user: bool) -> None:
-    # Giving --user implies that there is no user column, so only a word that really is a user name is still suspicious.
+    # Giving --user implies that there is no user column. A command's first word then stays suspicious only if this
+    # machine or a typical server has a user of that name.
     if users := [word for word in suspected_users(entries) if not has_user or is_user(word)]:
         raise Failure(
             f"commands begin with a word that may name a user ({', '.join(users[:10])}): is that a user column?",
@@ -284,7 +286,9 @@ def _command_of(job: Job) -> str | None:
 
 
 def _handle_removed_lines(client: SyncClient, names: set[str], options: ImportOptions, *, sync: bool) -> list[Line]:
-    """Reports the jobs from this source whose lines are no longer in the file. With `sync`, also cancels them."""
+    """Reports the jobs that were imported from the same --source, but are not in `names` because their lines are gone
+    or refused. With `sync`, also cancels them.
+    """
     lines = []
     try:
         found = [*client.list(labels={SOURCE_LABEL: options.source}, linearizable=True)]

@@ -129,8 +129,8 @@ class _Reader:
         self._dialect = dialect
         self._environment: dict[str, str] = {}
         self._copied_bytes = 0
-        # Maps a variable to the malformed line that tried to set it. Schedule lines are refused until a later line sets
-        # it.
+        # Maps a variable to the number of the malformed line that tried to set it. Schedule lines are refused until a
+        # later line sets the variable, since their commands would run without it.
         self._unreadable: dict[str, int] = {}
 
     def read(self, number: int, text: str, *, has_line_end: bool) -> None:

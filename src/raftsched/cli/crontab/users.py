@@ -20,7 +20,8 @@ _USUAL_PROGRAMS = re.compile(
     r"|systemctl|service|logrotate|certbot|mysqldump|pg_dump|psql|wp|drush|run-parts|.*\.(?:sh|py|pl|rb|php|js)"
 )
 _USUAL_USERS = re.compile(r"root|nobody|www|www-data|wwwrun|apache|postgres|ubuntu|ec2-user")
-# These words start a shell command. They would not be the first arguments of a program.
+# Matches text that can only start a shell command, and would not be a program's first arguments. The word before such
+# text is therefore a user, not a program.
 _ONLY_A_COMMAND = re.compile(r"""(?:cd|if|\[|\[\[|\{) |\(|test -[a-zA-Z] +[/~$"']|command -""")
 _LIKE_A_COMMAND = re.compile(r"[/~.$]|\w+=")
 # Matches likely arguments: directories, data files, and subcommands that share their name with a program.
@@ -43,8 +44,9 @@ def suspected_users(entries: Sequence[Entry]) -> list[str]:
 
 
 def user_notes(entries: Sequence[Entry]) -> list[Remark]:
-    """Returns a note if the file is ambiguous: `shop poll` may be a program with an argument, or a user and
-    a program.
+    """Returns a note if every command might begin with a user rather than a program.
+
+    For example, if no program `shop` is known, `shop poll` may mean that the user `shop` runs `poll`.
     """
     words = [word for word, _ in _candidates(entries)]
     if not words or len(words) < len(entries) or any(map(is_program, words)):
