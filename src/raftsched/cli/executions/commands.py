@@ -31,7 +31,7 @@ from raftsched.client import (
 )
 from raftsched.model.failure_groups import main_line
 
-# `newest_skipped` scans at most this many occurrences.
+# `newest_skipped` scans at most this many of a job's occurrences, and misses any older skips.
 _SCAN_LIMIT = 10_000
 
 

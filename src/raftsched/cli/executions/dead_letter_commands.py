@@ -15,7 +15,8 @@ from raftsched.cli.printing.responses import print_response
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 
-# These errors concern a single dead letter: its job is cancelled, or it was discarded after it was listed.
+# These error reasons concern a single dead letter of a batch: its job is cancelled, or it was discarded after `replay
+# --all` had listed it.
 _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 
 
@@ -95,8 +96,8 @@ def _replay_each(client: SyncClient, dead_letters: Sequence[Execution]) -> tuple
             if error.reason not in _REFUSALS or number not in jobs:
                 raise
             reason = error.violations[0].description if error.violations else error.message
-            # If the job is cancelled or deleted, all its dead letters are dropped at once, since there may be
-            # thousands.
+            # If the job is cancelled or deleted, all its dead letters count as refused at once. There may be thousands,
+            # and each would otherwise fail a batch of its own.
             is_gone = _is_cancelled_or_deleted(client, jobs[number])
             refused |= {one: reason for one in waiting if one == number or (is_gone and jobs[one] == jobs[number])}
             waiting = [one for one in waiting if one not in refused]
