@@ -31,9 +31,10 @@ _ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.CANCELLED)
 
 
 def downstreams_first(client: SyncClient, refs: Sequence[JobRef]) -> Iterator[JobRef]:
-    """Yields `refs` in a safe order. The caller must cancel or delete each job before it takes the next item.
+    """Yields `refs` in a safe order, in which no cancellation starts a job that is still to be cancelled.
 
-    If no order of the refs is safe, this generator cancels some of their jobs itself; see `_job_by_job`.
+    The caller must cancel or delete each job before it takes the next item. If no order of the refs is safe, this
+    generator cancels some of their jobs itself; see `_job_by_job`.
     """
     jobs_by_ref = {ref: jobs for ref in refs if (jobs := [*_jobs_of(client, ref)])}
     # Unknown refs come last. The caller's cancel or delete reports them.
@@ -144,8 +145,8 @@ def _job_by_job(
 ) -> Iterator[JobRef]:
     """Orders individual jobs instead of refs, for the case that the refs have no safe order.
 
-    Each ref is yielded at the position of its last job. Its other jobs are cancelled here by id, each at its own
-    position.
+    A name can cover several jobs. All jobs are visited downstreams first, by `positions`. Each is cancelled here by its
+    id, except the last one visited of each ref: for that job the ref is yielded, and the caller cancels it.
     """
     last = {ref: min(positions[job.id] for job in jobs) for ref, jobs in jobs_by_ref.items()}
     pairs = [(job.id, ref) for ref, jobs in jobs_by_ref.items() for job in jobs]

@@ -243,6 +243,7 @@ def _describe_trigger(started: Triggered) -> str:
 
 def _line(job: Job, change: str) -> str:
     next_time = job.next_run_time
-    # A next run time in the past is not shown, because the catch-up policy may skip it.
+    # After a pause, the next run time may be in the past. It is not shown then, because the job's catch-up policy may
+    # skip that run.
     coming = f", next run {local_time(next_time)}" if next_time and next_time > datetime.now(UTC) else ""
     return f"job {job.id} {change}{coming}"

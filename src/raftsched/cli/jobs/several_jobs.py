@@ -28,7 +28,8 @@ def change_each(
     """Calls `change` for each job, and prints the results in command-line order.
 
     If the cluster refuses one of several jobs, the others are still changed and the exit code is 1. With a single job,
-    the error's own exit code is used. `ends_jobs` is for cancel and delete, which must process downstream jobs first.
+    the error's own exit code is used. `ends_jobs` is for cancel and delete. They must process downstream jobs first,
+    because cancelling an upstream can start a downstream that waits for it.
     """
     jobs = [chosen_job(job, name) for job in job_id] or [chosen_job(None, name)]
     changed: dict[int | str, T] = {}

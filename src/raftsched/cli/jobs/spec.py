@@ -24,7 +24,7 @@ _Command = Callable[..., None]
 def checked_first(check: Callable[[dict[str, Any]], object]) -> Callable[[_Command], _Command]:
     """Returns a decorator that calls `check` with a command's options before the command runs.
 
-    It goes above `connects`, so that contradictory options are rejected before any node is contacted.
+    Place it above the decorator `connects`, which may contact a node, so that contradictory options are rejected first.
     """
 
     def decorate(command: _Command) -> _Command:

@@ -124,8 +124,8 @@ def _shown(value: Any) -> str:
 
 def _spec(options: dict[str, Any], payload: bytes) -> JobSpec:
     keeps_schedule = all(options[name] in (None, ()) for name in _SCHEDULES)
-    # If the job keeps its schedule, a placeholder expression lets options such as --exclude pass the checks of
-    # `job_spec`.
+    # `job_spec` rejects options such as --exclude without --cron. If the job keeps its schedule, a placeholder
+    # expression lets them pass.
     described = {**options, "cron": ("* * * * *",)} if keeps_schedule else options
     return job_spec("", payload, described)
 
@@ -149,8 +149,8 @@ def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
 def _update(client: SyncClient, job_id: int, etag: str, changes: dict[str, Any]) -> tuple[Job, Job]:
     """Applies the changes, and returns the job before and after.
 
-    The update is conditional on an etag, so that no other change can fall between the two. Unless the user gave the
-    etag, a conflict is retried.
+    The update is conditional on the job's etag, so that no other change can fall between reading the job and updating
+    it. A conflict is retried, unless the user gave the etag.
     """
     for _ in range(ROUNDS):
         before = client.get(job_id, linearizable=True)
