@@ -81,8 +81,8 @@ class LocalCluster:
         for number, address in self.addresses.items():
             if (port := taken_port(address)) is not None:
                 raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
-        # The ports are recorded only for a new cluster. An older directory without the record may have used other
-        # ports.
+        # The ports are recorded only for a new cluster. If the directory has nodes but no record, they may have been
+        # created with other ports, and recording the present ones could be wrong.
         if not any(self.directory.glob("node-*")):
             record.write_text(" ".join(map(str, ports)) + "\n")
         for node in self.nodes.values():

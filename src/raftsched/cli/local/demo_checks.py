@@ -28,7 +28,7 @@ from raftsched.client import (
 )
 
 _EXAMPLES = 3
-# A tick this shortly before the job's cancellation may or may not have fired.
+# A tick within this time before the job's cancellation may or may not have fired.
 _CANCEL_EDGE_MS = 1_000
 
 

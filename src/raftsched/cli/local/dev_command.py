@@ -85,7 +85,7 @@ def dev(
                 exit_code=USAGE,
                 advice="choose another directory with --data",
             ) from error
-        # The signals received so far. This is a list because setting a threading.Event from a signal handler can
+        # The signals received so far. A threading.Event is not used, because setting one from a signal handler can
         # deadlock with its `wait`.
         stop: list[int] = []
 

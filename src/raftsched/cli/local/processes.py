@@ -124,7 +124,10 @@ def describe_status(status: int) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Returns `count` ports of 127.0.0.1 that are currently free, each together with its peer port."""
+    """Returns `count` ports of 127.0.0.1 that are currently free.
+
+    The peer port of each, on which a node listens for other nodes, is free too.
+    """
     ports: set[int] = set()
     while len(ports) < count:
         with socket.socket() as one:
@@ -136,7 +139,10 @@ def free_ports(count: int) -> list[int]:
 
 
 def taken_port(address: str) -> int | None:
-    """Returns the client port or the peer port of a node at `address` if it is in use, or None if both are free."""
+    """Returns the port of `address`, or its peer port (for traffic between nodes), if it is in use.
+
+    Returns None if both are free.
+    """
     for host, port in (split_address(address), peer_address(address)):
         with socket.socket() as one:
             # Nodes set this option too, so connections in TIME_WAIT do not make the port count as taken.
