@@ -31,9 +31,10 @@ def exposed_secret(option: str, variable: str) -> str:
 
 
 def warn_about_weekdays(expressions: Iterable[str]) -> None:
-    """Warns about cron expressions whose weekday numbers may follow Quartz's numbering, and about `@every 6M`.
+    """Warns about ambiguous cron expressions.
 
-    The M in the latter means minutes, but may have been meant as months.
+    Their weekday numbers may follow Quartz's numbering, which is one higher than cron's. The M in `@every 6M` means
+    minutes, but may have been meant as months.
     """
     expressions = list(expressions)
     for message in filter(None, map(month_warning, expressions)):

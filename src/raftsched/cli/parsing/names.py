@@ -55,7 +55,8 @@ class Name(click.types.StringParamType):
 class IdOrName(Name):
     """A click type for an id or a name.
 
-    Digits become a Digits value, which `scope.py` later resolves to one of the two.
+    Digits may be either. They are returned as Digits, an int that keeps its text, and `scope.py` later asks the cluster
+    which is meant.
     """
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -124,6 +125,7 @@ def chosen_job(job: int | str | None, name: str | None) -> int | str:
 def shown_job(client: SyncClient, job: int | str, request_id: str | None) -> int | str:
     """Returns the job's id, to print for a call whose response does not include it.
 
-    With a request id, a name is returned unresolved: a repeated call may refer to an earlier job of that name.
+    With a request id, a name is returned unresolved. The call may repeat an earlier one, and the name may have passed
+    to another job since, whose id would be the wrong one to print.
     """
     return job if request_id or isinstance(job, int) else client.get(job, linearizable=True).id

@@ -1,4 +1,7 @@
-"""Parses a calendar's days, day ranges and time windows. Calendar files and `apply` files share these parsers."""
+"""Parses a calendar's days, day ranges and time windows, in which schedules do not fire.
+
+A window is a span between two instants. Calendar files and `apply` files share these parsers.
+"""
 
 import re
 from collections.abc import Iterable
@@ -42,7 +45,8 @@ def read_days(text: str, order: str | None = None) -> list[date]:
 
 def is_day(parsed: ParsedDate) -> bool:
     """Whether the date denotes a whole day. A time of midnight counts, since spreadsheets and databases append it."""
-    # "00:00-06:00" is more likely a window than midnight with a UTC offset.
+    # There are two exceptions. "00:00-06:00" is more likely a window than midnight with a UTC offset, and 24:00 is the
+    # end of the day.
     return parsed.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", parsed.text)
 
 

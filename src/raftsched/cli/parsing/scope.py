@@ -24,8 +24,8 @@ _LOOK_UP: dict[str, Callable[[SyncClient, Any], Any]] = {
     "workflow": lambda client, workflow: client.get_workflow(workflow, linearizable=True),
     "execution": lambda client, execution: client.get_execution(execution, linearizable=True),
 }
-# These commands are read-only. Without --namespace they treat digits as an id without a lookup, which would need a
-# quorum.
+# These commands are read-only. Without --namespace they treat digits as an id, and do not check whether they are also a
+# name. That lookup needs a quorum, and some of these commands work without one.
 _READS = ("audit", "compare", "events", "failures", "get", "history", "list", "occurrences", "preview", "why")
 
 
@@ -110,7 +110,8 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
             return given
         word = given.word if isinstance(given, Digits) and not by else ""
         named = _look_up_name(client, kind, word, namespace) if word else None
-        # --depends-on may give the id of a job in another namespace, so it is not checked unless it is also a name.
+        # An id must belong to --namespace, so its job is looked up. --depends-on is exempt, since an upstream may be in
+        # another namespace, unless the digits are also a name and the lookup must decide between the two.
         is_bound = namespace and (named or parameter != "depends_on")
         numbered = _look_up(client, kind, int(given)) if is_bound else None
         # Nodes of release 0.1.0 return executions with an empty namespace, which is treated as unknown.
@@ -147,7 +148,8 @@ def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
 def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> Any:
     """Looks up `word` as a name, and returns None if there is none.
 
-    PermissionDenied is ignored without --namespace: a caller who has no role in "default" can only mean an id.
+    Without --namespace, the lookup goes to the namespace "default". PermissionDenied is then ignored, since a caller
+    who has no role there can only mean an id.
     """
     try:
         return _look_up(client, kind, word)

@@ -24,8 +24,8 @@ _TIME_OF_DAY = re.compile(r"\d\d?(?::\d\d){1,2}|\d\d?(?::\d\d)? ?[ap]m")
 _LATER = re.compile(r"(?:in |(?:now ?)?\+ ?)(.+)|(.+) from now")
 _EARLIER = re.compile(r"(?:now ?)?- ?(.+)|(.+) ago")
 _FORMS = "write YYYY-MM-DD HH:MM, ISO 8601 such as 2030-01-31T09:00:00Z, 'tomorrow 9am', 'in 5m' or 'now'"
-# Rewrites extra formats into ones that DATE_PATTERN matches. They are unambiguous as a single value, but would not be
-# within a line of a calendar file.
+# Rewrites extra formats into ones that `dates.DATE_PATTERN` matches. That pattern omits them because it also searches
+# the lines of calendar files, where they could be confused with the surrounding text.
 _RESPELLINGS = (
     (r"\bnoon\b", "12:00"),
     # 2030-01-31-09:30 and 20300131-0930

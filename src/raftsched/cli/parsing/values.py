@@ -93,8 +93,8 @@ def normalize_keyword(text: str) -> str:
 
 def home_path(text: str, directory: Path = Path()) -> Path:
     """Expands ~ and $VARIABLE in a path, and resolves it relative to `directory`. Raises ValueError."""
-    # An existing literal path wins. Release 0.1.0 did not expand paths, and a node must still find the data that it
-    # stored there.
+    # If the path exists as written, it is not expanded. Release 0.1.0 did not expand paths, so a node may have its data
+    # in a directory that is literally named ~, and must still find it.
     if os.path.exists(directory / text):
         return directory / text
     expanded = os.path.expanduser(os.path.expandvars(text))
