@@ -64,8 +64,8 @@ def _escaped(error: UnicodeError) -> tuple[str, int]:
 def to_json_value(value: Any) -> Any:
     """Converts an SDK value to JSON-compatible types.
 
-    Times and durations follow the module's conventions. A bytes field becomes two keys: its text, or null if it is not
-    UTF-8, and `<field>_base64`.
+    Times become ISO 8601 in UTC, and a duration field becomes milliseconds under `<field>_ms`. A bytes field becomes
+    two keys: `<field>` with its text, or null if it is not UTF-8, and `<field>_base64`.
     """
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         result: dict[str, Any] = {}

@@ -82,8 +82,8 @@ def _print_changes(show: Callable[[], None], *, as_json: bool) -> None:
 def _output_of(show: Callable[[], None], output: io.StringIO) -> str:
     """Runs `show` and returns its captured output.
 
-    The watch survives an unavailable cluster, and exit code 1 with output, such as the status of an unhealthy node. Any
-    other failure, such as an unknown job, ends it.
+    The watch continues if the cluster is unavailable. It also continues if the command prints something and exits with
+    1, as `cluster status` does for an unhealthy node. Any other failure, such as an unknown job, ends it.
     """
     try:
         with redirect_stdout(output):
