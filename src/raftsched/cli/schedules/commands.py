@@ -78,7 +78,7 @@ for command in (compare, load, clock_changes):
     help="Calendar file, as for `calendar put`. RULE is exclude (the default) or next-open-day. Repeat for several.",
 )
 @text_options
-@click.option("--name", default="", help="Job name to hash for the value of H in an expression.")
+@click.option("--name", default="", help="Job name whose hash picks the value of H in an expression, as in Jenkins.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
 def next_ticks(
     expressions: tuple[str, ...],
@@ -97,10 +97,10 @@ def next_ticks(
 ) -> None:
     """Print the coming ticks of cron expressions.
 
-    If a daylight saving change skips the time of a fixed-time tick, the tick fires right after the gap, and is labelled
-    "gap". If a change repeats the time, the tick is labelled "fold, first" or "fold, second". Intervals (@every) count
-    from --after. A description of the schedule, and of the effects of clock changes and calendars, goes to standard
-    error.
+    If a daylight saving change skips a fixed time of day, such as 02:30, the tick by default fires right after the gap,
+    and is labelled "gap". If a change repeats the time, the tick is labelled "fold, first" or "fold, second". Intervals
+    (@every) count from --after. A description of the schedule, and of the effects of clock changes and calendars, goes
+    to standard error.
 
     \b
     Examples:
@@ -177,7 +177,9 @@ def _describe_tick(tick_ms: int, wanted: CronSchedule, time_zone: ZoneInfo) -> T
 
 
 def _was_moved(wanted: CronSchedule, local: datetime) -> bool:
-    """Whether the local time matches none of the expressions, which means that the tick was moved there."""
+    """Whether the local time matches none of the expressions, which means that a clock change or a calendar moved the
+    tick there.
+    """
     wall_s = int((local.replace(tzinfo=UTC, fold=0) - datetime(1970, 1, 1, tzinfo=UTC)) / timedelta(seconds=1))
     return all(
         next(parse_cron(expression).local_times(wall_s, wall_s + 1), None) is None for expression in wanted.expressions

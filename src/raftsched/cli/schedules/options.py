@@ -128,8 +128,9 @@ def parse_time_or_delay(
 ) -> datetime | timedelta:
     """Parses a time. A time relative to now, such as "in 5m", is returned as a delay, and any other as a datetime.
 
-    A delay keeps the request identical when a command is repeated, which a request id requires. A relative time in the
-    past, such as "2h ago", is a delay of zero with `past_is_now`, and otherwise a datetime. Raises ValueError.
+    With a delay, a repeated command sends the same request. A computed time would differ, and the cluster refuses a
+    request id that is reused for a different request. A relative time in the past, such as "2h ago", is a delay of zero
+    with `past_is_now`, and otherwise a datetime. Raises ValueError.
     """
     now_ms = wall_clock_ms()
     moment_ms = parse_moment_ms(text, tz, now_ms, zone_option)

@@ -14,7 +14,10 @@ from raftsched.model.recurrence import CronSchedule
 
 
 def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
-    """Returns the Plan that yields the schedule's ticks. An interval (@every) counts from `after_ms`."""
+    """Returns the schedule as a Plan, the form from which ticks are computed.
+
+    An interval (@every) counts from `after_ms`.
+    """
     is_alone = len(wanted.expressions) == 1 and not (wanted.exclude or wanted.calendars or wanted.start_ms)
     if is_alone and (span_ms := every_ms(wanted.expressions[0])) is not None:
         return Plan(first_ms=after_ms + span_ms, every_ms=span_ms, end_ms=wanted.end_ms or 0)
@@ -22,7 +25,9 @@ def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
 
 
 def local_preview(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> SchedulePreview:
-    """Builds the preview for `ticks_ms`, with annotations for the ticks that were moved or excluded."""
+    """Builds the preview for `ticks_ms`, with annotations for the ticks that were moved or excluded, as by a clock
+    change or a calendar.
+    """
     marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
     return SchedulePreview(
         description=plan.words,
