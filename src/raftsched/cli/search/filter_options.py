@@ -108,7 +108,8 @@ def job_filter_options(function: Command) -> Command:
 def job_list_options(function: Command) -> Command:
     """Adds the options of `job_filter_options`, but accepts an empty --handler or --queue, which matches all jobs.
 
-    That is harmless for a list, but would be dangerous for a change.
+    An empty value often comes from an unset shell variable. Matching all jobs is harmless for a list, but would be
+    dangerous for a command that changes them.
     """
     lenient = {name: (_JOBS[name][0], _JOBS[name][1] | {"type": str}) for name in ("handler", "queue")}
     return _with_options(function, _JOBS | lenient)

@@ -128,7 +128,7 @@ def search_progress(connection: Connection) -> Iterator[Callable[[float], None]]
 def _first(connection: Connection, limit: int, search: Callable[..., Iterator[Any]], **arguments: Any) -> list[Any]:
     """Fetches up to `limit` + 1 items, so that `print_list` can report whether there are more.
 
-    In a list, --search always matches workflow steps too.
+    In a list, --search also matches the names of workflow steps, as if --search-steps were given.
     """
     if "name_contains" in arguments:
         arguments["search_steps"] = True
