@@ -27,8 +27,9 @@ def bounded_exit(timeout_s: float) -> Iterator[None]:
         exit_code = 0
     finally:
         joining, joined = threading.Event(), threading.Event()
-        # Both kinds of hook run in reverse order of registration. So `joining` is set before any thread pool is joined,
-        # and `joined` once all threads have exited.
+        # The hooks of `threading` run before Python joins the threads, and those of `atexit` after. Each kind runs in
+        # reverse order of registration, so `joining` is set before the hook that joins the thread pools, and `joined`
+        # once all threads have exited.
         threading._register_atexit(joining.set)  # type: ignore[attr-defined]
         atexit.register(joined.set)
         arguments = (joining, joined, max(timeout_s, _MIN_TIMEOUT_S), exit_code)

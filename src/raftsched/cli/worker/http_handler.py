@@ -20,8 +20,8 @@ from raftsched.version import VERSION
 log = logging.getLogger("raftsched.cli.http_handler")
 
 NO_RESPONSE_CLASS = "http.NoAnswer"
-# The keep-alive timeout is below gunicorn's two seconds. A request on a connection that the server is just closing
-# would fail, and use up an attempt.
+# Idle connections are closed after this time, before gunicorn closes them at its default of two seconds. A request on a
+# connection that the server is just closing would fail, and use up an attempt.
 _KEEP_IDLE_S = 1.0
 _CONNECT_S = 10.0
 
@@ -55,7 +55,7 @@ class HttpHandler:
             yield
 
     async def __call__(self, context: Context, payload: bytes) -> bytes:
-        """Returns the body of a 2xx response, or raises ReportedFailure.
+        """Returns the body of a 2xx response. Otherwise raises ReportedFailure, which describes the failed attempt.
 
         Cancellation closes the request's connection.
         """
@@ -112,7 +112,8 @@ def _instant(moment: datetime) -> str:
 async def _start_of_body(response: aiohttp.ClientResponse) -> bytes:
     """Returns the body, truncated a little above MAX_RESULT_BYTES.
 
-    The rest is still read and discarded, because a server may stream its response while it is still working.
+    The rest is still read and discarded. A server may stream its response while it is still working, so the attempt
+    must last until the response ends.
     """
     body = bytearray()
     async for piece in response.content.iter_any():

@@ -85,8 +85,9 @@ class _Child:
             self._waiter.join(_STOP_TIMEOUT_S)
 
     def exit_code(self) -> int:
-        """Waits for the process and returns its exit code, or 0 if it had already exited by itself, which was reported
-        then.
+        """Waits for the process and returns the exit code for its parent.
+
+        Returns 0 if the process had exited by itself before, since `_wait` has reported that already.
         """
         self._waiter.join()
         code = self._process.returncode

@@ -259,8 +259,8 @@ async def _stop_group(process: asyncio.subprocess.Process) -> None:
             # The shell dies at once, but its children may need time to clean up.
             await asyncio.wait_for(_group_ended(process), STOP_GRACE_S)
     finally:
-        # SIGKILL is also sent if this task is cancelled again, because a stopping worker does not wait out the grace
-        # period.
+        # SIGKILL is also sent if this task is cancelled a second time, during the grace period. That happens when the
+        # worker stops, and the command must not outlive it.
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
     await process.wait()
