@@ -53,8 +53,8 @@ def create(
     depends_on and a rule. A job has the fields of the SDK's JobSpec. Write durations as "5m", calendars as
     ["NAME:RULE"], and retry and retention as objects. Times without an offset are read in the job's time_zone.
 
-    Steps without depends_on are the roots. Each root runs now, at its run_at or after its delay, unless all roots have
-    the same cron or every.
+    Steps without depends_on are the roots. If all roots have the same cron or every, the workflow recurs on that
+    schedule. Otherwise each root runs once: at its run_at, after its delay, or now.
 
     \b
     Example of a file:
@@ -163,7 +163,7 @@ def delete(connection: Connection, workflow_id: int | str, namespace: str, reque
 
 @workflow.command("trigger", epilog=EXIT_CODES_HELP)
 @workflow_argument
-@click.option("--ignore-overlap", is_flag=True, help="Start even if a root has not finished its last run.")
+@click.option("--ignore-overlap", is_flag=True, help="Start even if a root step has not finished its last run.")
 @request_id_option
 @wait_option
 @connects

@@ -37,7 +37,7 @@ _JOB = table(
     | {
         "name": TEXT,
         "namespace": TEXT,
-        # Unlike in `apply`, the payload's keys are not sorted.
+        # `apply` sorts a payload's keys, so that reordering them is no change. Here they keep their order.
         "payload": ValueType({}, lambda value, _: value),
         "labels": ValueType({}, lambda value, key_path: JOB_FIELDS["labels"].convert(value or {}, key_path)),
         "retry": ValueType({}, _retry),

@@ -79,12 +79,13 @@ def get(connection: Connection, workflow_id: int | str, namespace: str, at: str 
     with connection.client(namespace) as client:
         try:
             run = client.workflow_run(workflow_id, until, linearizable=True)
-            # The run may belong to a replaced workflow of the same name, so its id is derived from the run: a workflow
-            # has the id of its first job.
+            # The run may belong to an earlier workflow of the same name, which `apply` has replaced. So the workflow is
+            # fetched by the id that the run implies: a workflow's id is the lowest job id of its steps.
             workflow_id = min(node.job_id for node in run.nodes)
             info = client.get_workflow(workflow_id)
         except NodeTooOld:
-            # A node that is too old to report runs can still list the jobs, unless --at asks for a particular run.
+            # A cluster of release 0.1.0 cannot report runs. The steps' jobs are listed instead, unless --at asks for a
+            # particular run.
             if at:
                 raise
         needs_jobs = connection.as_json or run is None
@@ -163,7 +164,7 @@ def _node_row(node: NodeRun) -> tuple[object, ...]:
 
 
 def _print_jobs(nodes: Sequence[NodeState]) -> None:
-    """Prints the steps' job states. This is the fallback for nodes of release 0.1.0, which do not report runs."""
+    """Prints the steps' job states. This is the fallback for a cluster of release 0.1.0, which does not report runs."""
     rows = [
         (node.name, node.job.state if node.job else "removed", node.job and node.job.id, node.depends_on)
         for node in nodes
