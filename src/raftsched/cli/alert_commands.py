@@ -77,7 +77,7 @@ def channel() -> None:
 def list_alerts(
     connection: Connection, resolved: bool, job: int | str | None, namespace: str | None, limit: int
 ) -> None:
-    """List the open alerts and alarms, each with its next step.
+    """List the open alerts and alarms, each with what to do next.
 
     \b
     Examples:
@@ -104,7 +104,7 @@ def list_alerts(
 @click.option("--queue", cls=OneValue, type=NON_EMPTY, help="Watch only jobs of this queue.")
 @click.option("--handler", cls=OneValue, type=NON_EMPTY, help="Watch only jobs of this handler.")
 @click.option(
-    "--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Threshold of a timed KIND, such as 10m."
+    "--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Time limit of the KIND, such as 10m."
 )
 @click.option(
     "--failures",
@@ -154,7 +154,7 @@ def put_rule(
       runs_too_long      an attempt has been running for --threshold
       silent             the job has not succeeded --threshold after its scheduled time
       repeated_failures  --failures attempts in a row have failed
-      dead_letter        a run has used up its attempts
+      dead_letter        a run has failed permanently
       skipped            an occurrence was skipped for a --reason
 
     \b
@@ -243,8 +243,8 @@ def put_channel(
     """Create or replace a channel.
 
     The nodes' settings must allow the address, under [alerts]. When you replace a channel, give its old secret again to
-    keep it. Other users of this machine can see options in the process list, so pass secrets in the environment
-    variables.
+    keep it. Other users of this machine can see options in the process list, so pass the secret, and a URL that
+    contains one, in RAFTSCHED_WEBHOOK_SECRET and RAFTSCHED_WEBHOOK_URL.
 
     \b
     Examples:
@@ -312,7 +312,7 @@ def delete_channel(connection: Connection, name: str) -> None:
 def send_test(connection: Connection, name: str) -> None:
     """Send a test message, and wait for the outcome.
 
-    If the message is delivered, a channel that was stopped by failures resumes sending.
+    A channel stops after a permanent failure, such as HTTP 410. If the test message is delivered, it resumes sending.
 
     \b
     Examples:

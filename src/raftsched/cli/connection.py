@@ -155,7 +155,8 @@ def typed_connection(context: click.Context) -> Connection:
 def connects(function: Callable[..., None]) -> Callable[..., None]:
     """Decorates a command like `connects_to_read`, and also warns about an empty --namespace.
 
-    An unset shell variable would otherwise silently send a change to the namespace "default".
+    An empty value, as in `--namespace "$UNSET"`, selects the namespace "default". Without the warning, a change could
+    go there unnoticed.
     """
 
     @functools.wraps(function)
@@ -169,7 +170,8 @@ def connects(function: Callable[..., None]) -> Callable[..., None]:
 def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
     """Decorates a command: adds the connection options, and passes them as its first argument, a Connection.
 
-    Before the command runs, numeric arguments are resolved to an id or a name (see `parsing/scope.py`).
+    A job or workflow that is given as digits may be an id or a name. That is decided before the command runs (see
+    `parsing/scope.py`).
     """
 
     @functools.wraps(function)
@@ -178,7 +180,7 @@ def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
         if scope.needs_resolving(context):
             with connection.client(scope.given_namespace(context)) as client:
                 for name, value in scope.resolve_ids(client, context).items():
-                    # The options of a filter, such as --job, have already been gathered into `where`.
+                    # The parameters of a search filter, such as --job, reach the command in one dictionary, `where`.
                     (options if name in options else options["where"])[name] = value
         function(connection, **options)
 

@@ -12,7 +12,8 @@ import click
 from raftsched.cli.printing.output import escape_missing_characters
 from raftsched.model.job_settings import Topic
 
-# An option that is not a TopicOption goes under the first topic that lists a prefix of its flag.
+# The help headings of options that are not a TopicOption. Such an option goes under the first heading that lists a
+# prefix of its flag: "payload" also covers --payload-file.
 _FLAGS = {
     Topic.SCHEDULE: "run-at cron every start end exclude gap fold calendar tz depends-on rule",
     Topic.PAYLOAD: "payload content-type",

@@ -151,7 +151,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
 
 
 def _own_address(node_id: int, listen: str, peers: Mapping[int, str]) -> str:
-    """Returns this node's cluster address when `peers` omits it, which is `listen`.
+    """Returns `listen` as the address at which other nodes reach this one, for the case that `peers` omits this node.
 
     Raises SettingsError if `listen` is a wildcard address, or is the address of another peer.
     """

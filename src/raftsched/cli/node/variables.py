@@ -10,7 +10,8 @@ from raftsched.cli.node.settings import VARIABLE_PREFIX, VARIABLES, SettingsErro
 
 # Client commands and workers read these variables, and often share the node's environment.
 _CLIENT_VARIABLES = ("NODES", "TOKEN", "TOKEN_FILE", "BY", "CALLER", "CERTS_DIR", "HTTP_HEADERS", "WEBHOOK_SECRET")
-# An invalid variable under these keys of the settings file stops the node, since ignoring it could leave a port open.
+# An invalid variable under these keys of the settings file stops the node. If it were ignored, a port could be left
+# without TLS or authentication.
 _SECURITY_KEYS = ("tls", "auth", "http", "cluster_secret_file")
 # Kubernetes injects variables such as RAFTSCHED_SERVICE_HOST for each Service whose name begins with "raftsched".
 _KUBERNETES_VARIABLE = re.compile(
@@ -32,8 +33,8 @@ def usable_variables(
     """Returns the variables without the invalid ones, and a warning for each variable that was dropped.
 
     `check` builds the node's settings from the given variables, and raises SettingsError if they are invalid. Release
-    0.2.0 ignored the variables of keys that have no option, so a wrong value must not keep an upgraded node from
-    starting. Security settings are never dropped.
+    0.2.0 ignored the variables of settings that have no command-line option. A deployment may therefore have a wrong
+    value in one, and its nodes must still start after an upgrade. The variables of _SECURITY_KEYS are never dropped.
     """
 
     def error_of(candidate: Mapping[str, str]) -> SettingsError | None:
@@ -49,7 +50,8 @@ def usable_variables(
         return dict(variables), []
     warnings = []
     for name in optional:
-        # Some keys are valid only together, such as the SMTP server and sender, so the whole table is tried first.
+        # Some settings are valid only together, such as the SMTP server and sender. So all variables of one table of
+        # the settings file are first tried together.
         table = {one: variables[one] for one in optional if VARIABLES[one][0][:-1] == VARIABLES[name][0][:-1]}
         if not error_of(usable | table):
             usable |= table
