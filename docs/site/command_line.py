@@ -9,7 +9,7 @@ from raftsched.cli.main import main
 
 def pages() -> dict[str, str]:
     """One page for the global options, and one for each top-level command with its subcommands."""
-    root = click.Context(main, info_name="raftsched", terminal_width=110, **main.context_settings)
+    root = click.Context(main, info_name="raftsched", terminal_width=80, **main.context_settings)
     return {"reference/commands/index.md": _help(root, "#")} | {
         f"reference/commands/{context.info_name}.md": "\n".join(_sections(context, "#"))
         for context in _subcommands(root)

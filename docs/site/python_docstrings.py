@@ -9,12 +9,17 @@ import griffe
 # A heading such as "Args:", followed by indented "name: text" entries.
 _ENTRY_LIST = re.compile(r"^(\S.*:)\n((?: {4}[\w*, ]+: .*\n?(?: {8}.*\n?)*)+)", re.MULTILINE)
 _ENTRY = re.compile(r"^ {4}([\w*][\w*, ]*): ", re.MULTILINE)
+# The value of a SyncClient method, such as `_blocking(Client.create)`.
+_WRAPPER = re.compile(r"_\w+\((Client\.\w+)\)")
 
 
 class MarkdownDocstrings(griffe.Extension):
     def on_instance(self, *, obj: griffe.Object, **_others: Any) -> None:
         if obj.docstring:
             obj.docstring.value = _ENTRY_LIST.sub(_as_bullets, obj.docstring.value)
+        elif isinstance(obj, griffe.Attribute) and (wrapped := _WRAPPER.fullmatch(str(obj.value))):
+            link = f"[`{wrapped[1]}`][raftsched.client.{wrapped[1]}]"
+            obj.value, obj.docstring = None, griffe.Docstring(f"The blocking form of {link}.", parent=obj)
         elif obj.is_attribute and (comment := _comment_of(obj)):
             obj.docstring = griffe.Docstring(comment, parent=obj)
 
