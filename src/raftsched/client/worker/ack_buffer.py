@@ -1,7 +1,9 @@
 """The ack buffer: batches a worker's results, sends them to the cluster, and resends them until they are confirmed.
 
 Successes travel in Ack messages, and failures and snoozes in Fail messages. A node responds with Confirm once a quorum
-has stored the message. The buffer is in memory only: if the session ends first, the executions run again.
+has stored the message. The *send window* (send_window.py) limits the bytes that are sent but not yet confirmed. The
+buffer is in memory only: if the worker's session with the cluster ends before a result is confirmed, that execution
+runs again.
 """
 
 import asyncio
@@ -22,21 +24,24 @@ from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger("raftsched.client.worker.outbox")
 
-# Results are batched for this long, because one message and its Raft entry cost the cluster as much as a hundred
-# executions.
+# Results are batched for this long, because one message and its Raft entry cost the cluster as much as a
+# hundred executions.
 _FLUSH_AFTER_S = 0.002
-# While results keep streaming in, a flush is delayed by up to this long. Finishing a whole block in one message is
-# cheapest for the cluster.
+# While more results are about to follow (see `is_streaming`), a flush is delayed by up to this long. It is cheapest for
+# the cluster if one message acknowledges a whole block.
 _MAX_LINGER_S = 0.05
+# The buffer is flushed when it has this many results.
 _FLUSH_AT = 2_000
-# The flush threshold for the bytes of results and error texts. Messages stay small because a heartbeat cannot overtake
-# a message that is being sent, and because a proxy may close a stream after 1 MiB.
+# The buffer is also flushed when its results or its error texts reach this size. Messages stay small because a
+# heartbeat cannot overtake a message that is being sent, and because a proxy may close a stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
 _MAX_WINDOW_BYTES = 1 << 20
 _FLUSH_FAILURES_AT = 1_000
-# On a fast connection a Fail may exceed `_FLUSH_AT_BYTES`, up to this fraction of the send window.
+# Error texts force a flush only when they also fill this fraction of the send window. On a fast connection the window
+# is large, so a Fail may exceed `_FLUSH_AT_BYTES`.
 _ERRORS_WINDOW_FRACTION = 0.25
-# A live node responds within 5 s, with `retry` if it has no quorum. A longer silence means that the node is gone.
+# A live node sends a Confirm within 5 s, with the flag `retry` if it has no quorum. A longer silence means that the
+# node is gone.
 _CONFIRM_TIMEOUT_S = 6.0
 _MAX_CONFIRM_TIMEOUT_S = 30.0
 _RETRY_AFTER_S = 0.2
@@ -62,7 +67,8 @@ class _ResultMessage:
     # Each block that has results in the message, with the number of those results. `executions` is their sum.
     blocks: list[tuple[LeasedBlock, int]]
     executions: int
-    # Counts only results, error texts and notes. The rest of the message is bounded by the credit.
+    # The size of the results, error texts and notes (output and progress). The ids and times are not counted: they are
+    # small, and the number of executions that the worker leases bounds them.
     size_bytes: int
     # The stream and the monotonic time of the last send; None and 0 before the first.
     route: Route | None = None
@@ -89,8 +95,9 @@ class AckBuffer:
     A result passes through three stages:
 
     1. Buffered: in its block's `done_` columns or in `_failures`, until the next flush builds a message.
-    2. Waiting: in a message in `_waiting`, until there is a stream and free space in the send window.
-    3. In flight: in a message in `_sent`, until its Confirm arrives. A timeout, a lost stream or a `retry` response
+    2. Waiting: in a message in `_waiting`, until there is a stream and free space in the send window. A new message
+       whose `size_bytes` is 0 needs only a stream.
+    3. In flight: in a message in `_sent`, until its Confirm arrives. A timeout, a lost stream or a Confirm with `retry`
        moves the message back to the front of `_waiting`.
 
     Invariant: `pending` counts the results in stage 1, and `unconfirmed` those in stages 2 and 3. A message is in
@@ -100,9 +107,11 @@ class AckBuffer:
     total size of `_sent`.
 
     Args:
-        on_resolved: Called with a block and a count for confirmed results, whether accepted or stale.
+        on_resolved: Called with a block and the number of its results that were just confirmed. That includes *stale*
+            results, which the cluster rejected because their leases had ended.
         on_flush: Called whenever the worker may be able to request more work.
-        is_streaming: Called with the number of buffered results. While it returns True, the flush is delayed.
+        is_streaming: Called with the number of buffered results, and returns whether more are about to follow. While it
+            returns True, the flush is delayed, by up to `_MAX_LINGER_S`.
         is_idle: Whether no further result is expected. If so, and no message is in flight, a result is sent without the
             batching delay.
     """
@@ -150,11 +159,12 @@ class AckBuffer:
         self._timer: asyncio.TimerHandle | None = None
         # The future that `wait_confirmed` awaits. It resolves when no message is waiting or in flight.
         self._confirmed: asyncio.Future[None] | None = None
+        # Set by `close`, and never cleared. Nothing is sent afterwards.
         self._closed = False
 
     @property
     def is_backed_up(self) -> bool:
-        """Whether results are produced faster than the connection can carry them."""
+        """Whether results are produced faster than they can be sent: more bytes wait than fit into the send window."""
         return self._waiting_bytes > self._window.size_bytes
 
     async def wait_confirmed(self) -> None:
@@ -314,7 +324,11 @@ class AckBuffer:
                 on_dead_letter()
 
     def _add_result(self, block: LeasedBlock, result: bytes) -> None:
-        """Appends to the block's result column. The first result creates the column, with empty earlier entries."""
+        """Appends a result to `block.done_results`.
+
+        That list stays empty until a success has a result. It is then padded with empty results for the earlier
+        successes, so that it lines up with `done_ids`.
+        """
         if not block.done_results:
             block.done_results = [b""] * (len(block.done_ids) - 1)
         block.done_results.append(result)
@@ -394,8 +408,8 @@ class AckBuffer:
     def _merge_into_waiting(self, new: _ResultMessage) -> bool:
         """Merges `new` into the last waiting message of the same kind if it fits, and returns whether it did.
 
-        Without merging, an outage would leave thousands of small messages. A node closes a stream that sends them all
-        at once.
+        Without merging, an outage would leave thousands of small messages. Sending them all at once would exceed the
+        node's limit on messages per second, and the node would close the stream.
         """
         kind = new.message.WhichOneof("message")
         # A flush adds at most one Ack and one Fail, so only the last two messages are candidates.

@@ -62,7 +62,7 @@ class WorkerStats:
     # because the lease had already ended, by expiry, a run timeout or a cancellation.
     confirmed: int = 0
     stale: int = 0
-    # Attempts that the worker has reported as snoozed by their handlers.
+    # The attempts that the worker has reported as snoozed by their handlers.
     snoozed: int = 0
     # Leased executions that are waiting for a free handler slot.
     waiting: int = 0
@@ -133,10 +133,12 @@ class Worker(TaskApp):
         self.grace = _checked_grace(grace)
         self.prefetch_limit = prefetch_limit
         self._check_settings()
-        # The same object as `queues` until the application sets `queues` itself. Until then, tasks add their queues.
+        # The default value of `queues`; None if the application passed its own. While `queues` is still this very
+        # object, the application has not chosen any queues, and each new task adds its queue to both attributes.
         self._implicit_queues = self.queues if queues is _DEFAULT_QUEUES else None
         if self.queues and "default" not in self.queues:
             self._task_queue = self.queues[0]
+        # The `on_start` and `on_stop` hooks.
         self._hooks = Hooks()
         self.keep_output = keep_output
         self.token = token
@@ -331,8 +333,8 @@ class Worker(TaskApp):
         if self.keep_output:
             copy_prints()
             copy_logs()
-        # Handlers run in copies of the `contextvars` context in which the Link is created, so they inherit this
-        # setting.
+        # Handlers run in copies of the `contextvars` context in which the Link is created, so they inherit the context
+        # variable that `keeping_output` sets here.
         with keeping_output(self.keep_output):
             link = self._link = Link(
                 self.addresses,
@@ -394,13 +396,11 @@ class Worker(TaskApp):
 
     @property
     def _has_schedules(self) -> bool:
-        """Whether a task has a schedule, or the worker has an application name and so may have schedules to prune."""
+        """Whether a task has a schedule, or the worker has an `application`, which may own obsolete schedules."""
         return bool(self.application) or any(task.schedule for task in self._tasks.values())
 
     def _check_for_serving(self) -> None:
-        """Raises InvalidField for an invalid setting or task, or for middleware that handler processes
-        cannot import.
-        """
+        """Raises InvalidField for a bad setting or task, or for middleware that a handler process cannot import."""
         self._check_settings()
         self._handlers.check_for_processes()
         for task in self._tasks.values():
@@ -434,7 +434,8 @@ class Worker(TaskApp):
         named = [f"{context.handler}, execution {context.execution_id}" for context in running[:_MAX_LOGGED_HANDLERS]]
         if len(running) > _MAX_LOGGED_HANDLERS:
             named.append(f"{len(running) - _MAX_LOGGED_HANDLERS} more")
-        # This is a warning so that it shows at any usual log level. Users who see nothing press Ctrl-C again.
+        # This is a warning so that it shows at any usual log level. A user who saw no reaction would press Ctrl-C
+        # again, which would cancel the running handlers.
         logger.warning(
             "stopping: %s (%s), for %g s at most%s",
             "1 handler still runs" if len(running) == 1 else f"{len(running)} handlers still run",

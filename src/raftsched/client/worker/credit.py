@@ -1,7 +1,8 @@
 """Flow control: decides how much credit a worker grants to the nodes, and how to split it among its streams.
 
-Credit is the number of executions that the worker is willing to receive. The aim is to keep every handler slot busy
-without leasing work that then waits on this worker. `Link` applies these decisions.
+Credit is the number of executions that the worker is willing to receive. The worker has one stream to each node, and a
+*grant* is a message that raises one stream's credit. The aim is to keep every *slot* (the capacity to run one handler)
+busy without leasing work that then waits on this worker. `Link` applies these decisions.
 """
 
 import time
@@ -11,22 +12,25 @@ from dataclasses import dataclass
 
 # The worker prefetches about as many executions as its handlers finish in this time.
 _WINDOW_S = 0.5
-# A worker counts as high-throughput when its target is at least this many executions per handler slot.
+# A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
+# Such a worker saves up its free credit, and sends it in large *bulk grants*.
 _HIGH_THROUGHPUT_PER_SLOT = 4
-# Bounds on the bulk grant of a high-throughput worker. Smaller grants are not worth waiting for, and larger ones save
-# little more.
+# Bounds on the size of a bulk grant. Smaller grants are not worth saving up for, and larger ones hardly lower the cost
+# per execution any further.
 _MIN_BULK_GRANT = 128
 _MAX_BULK_GRANT = 2_000
-# The target is split into at least this many bulk grants, so that one runs while the others are in flight.
+# The target is split into at least this many bulk grants, so that the executions of one grant run while the others are
+# in flight.
 _MIN_GRANTS_IN_FLIGHT = 3
 
 
 class CreditPolicy:
     """Computes the target: the number of executions that the worker should have leased or requested.
 
-    The target follows the recent throughput. With a concurrency of 10 it is 10 if nothing finished in the last half
-    second, 14 if 4 finished, 20 if 10 to 20 finished, and 500 if 500 finished. It never exceeds `limit`, unless
-    `concurrency` does. Only the event loop uses this class.
+    The target is `concurrency`, plus one for each execution that finished in the last half second, up to twice
+    `concurrency`. If even more executions than that finished, the target is their number. With a concurrency of 10 it
+    is 10 if nothing finished, 14 if 4 finished, 20 if 10 to 20 finished, and 500 if 500 finished. It never exceeds
+    `limit`, unless `concurrency` does. Only the event loop uses this class.
     """
 
     def __init__(self, *, concurrency: int, limit: int, clock: Callable[[], float] = time.monotonic) -> None:
@@ -47,7 +51,7 @@ class CreditPolicy:
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
         recent = completed - samples[0][1]
-        # Slow handlers get no prefetch. Each execution that finished within the window earns one prefetched execution.
+        # With slow handlers `recent` is about 0, so the worker prefetches nothing beyond its slots.
         return min(self._limit, max(self._concurrency + min(recent, self._concurrency), recent))
 
 
@@ -78,12 +82,13 @@ class StreamCredit:
 def bulk_grant_size(target: int, *, slots: int, streams: int) -> int:
     """Returns the smallest grant that a high-throughput worker sends on a stream, or 0 for any other worker.
 
-    Each grant comes back as a lease, and finishing that lease frees the same amount of credit. Without a minimum, small
-    grants would therefore stay small.
+    Each grant comes back as a lease, and finishing that lease frees the same amount of credit for the next grant.
+    Without a minimum, small grants would therefore stay small, and each costs the cluster a separate lease command.
     """
     grants = max(streams, _MIN_GRANTS_IN_FLIGHT)
-    # `distribute` rounds up, so the last stream gets slightly less than an even part. Subtracting `grants` allows for
-    # that.
+    # The part of the target beyond the slots is split evenly into `grants` grants. `distribute` rounds up, so the last
+    # stream may get up to `grants` less than an even part. The minimum is lowered by that much, or the last stream
+    # would get nothing.
     size = min((target - slots) // grants - grants, _MAX_BULK_GRANT)
     return size if size >= _MIN_BULK_GRANT and target >= _HIGH_THROUGHPUT_PER_SLOT * slots else 0
 

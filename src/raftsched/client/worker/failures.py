@@ -24,7 +24,11 @@ class FailureReporter:
         self._log = FailureLog()
 
     def add(self, block: LeasedBlock, context: Context, error: BaseException, report: Report) -> None:
-        """Reports a handler that raised. A snooze or a cancelled execution uses no attempt, so it is never the last."""
+        """Reports a handler that raised.
+
+        The attempt is the execution's last if the failure is permanent or no attempt is left. A snooze, or an exception
+        after a requested cancellation, never counts as a last attempt.
+        """
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
         _notify_sentry(block, context, error, is_last=is_last)
@@ -52,8 +56,9 @@ class FailureReporter:
 def _notify_sentry(block: LeasedBlock, context: Context, error: BaseException, *, is_last: bool) -> None:
     """Sends the error to Sentry if the failure makes the execution a dead letter.
 
-    The worker knows from the lease when the attempts are used up (`is_last`). Only the cluster knows `max_elapsed` and
-    `non_retryable_errors`, so any other failure is sent only if the cluster confirms it as a dead letter.
+    With `is_last`, the worker knows that no retry follows, and sends the error now. Otherwise the retry policy's
+    `max_elapsed` or `non_retryable_errors` may still end the execution, and only the cluster knows these. The error is
+    then sent only if the cluster confirms the failure as a dead letter.
     """
     if not sentry.is_active():
         return

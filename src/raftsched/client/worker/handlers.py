@@ -45,13 +45,15 @@ class Handler:
 
 
 class HandlerRegistry:
-    """A worker's handlers by name, with its fallback, middleware and process hooks.
+    """A worker's handlers by name, with its middleware, its hooks for new handler processes, and its fallback.
 
-    The application adds to the registry, usually at import time, and the event loop reads it for each lease. Handlers
-    are never removed, so `Link` detects a new handler by the length alone.
+    The *fallback* is the function that runs for every name without a handler of its own. The application adds to the
+    registry, usually at import time, and the event loop reads it for each lease.
 
-    A cluster at level 1 (the replicated behaviour of release 0.1.0) ignores which handlers a worker has. The worker
-    snoozes any execution whose handler it lacks.
+    Invariant: handlers are never removed, so `Link` detects a new handler by the registry's length alone.
+
+    A cluster at level 1 (the behaviour of release 0.1.0) leases executions regardless of which handlers a worker has.
+    The worker snoozes any execution whose handler it lacks.
     """
 
     def __init__(self) -> None:
@@ -72,7 +74,10 @@ class HandlerRegistry:
 
     @property
     def hello_names(self) -> tuple[str, ...]:
-        """The handler names to send in Hello. An empty tuple means any handler, and is sent if there is a fallback."""
+        """The handler names to send in Hello, a stream's first message.
+
+        The tuple is empty if there is a fallback, which asks the node for the executions of every handler.
+        """
         return () if self._fallback else self.names
 
     @property
@@ -101,7 +106,7 @@ class HandlerRegistry:
         self._handlers[body.name] = Handler(body.name, body.arun if mode is Mode.ASYNC else body.run, mode)
 
     def add_middleware(self, middleware: Middleware) -> None:
-        """Adds middleware inside the existing middleware. Raises InvalidField if it has the wrong form."""
+        """Adds middleware as the innermost layer around every handler. Raises InvalidField if it has the wrong form."""
         check_middleware(middleware)
         self._middleware.append(middleware)
         self._wrapped.clear()
@@ -134,7 +139,7 @@ class HandlerRegistry:
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """Returns the handler for each name, wrapped in the middleware.
 
-        An unknown name gets the fallback, or a snooze.
+        An unknown name gets the fallback or, if there is none, a handler that snoozes the execution.
         """
         return [self._wrapped.get(name) or self._wrap(name) for name in names]
 

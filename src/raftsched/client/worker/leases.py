@@ -1,8 +1,9 @@
 """Tracks the leases that a worker holds.
 
 The cluster leases executions in blocks: one `LeaseBatch` message under one fencing token. `Session` wraps each message
-in a `LeasedBlock`, and keeps it in a `LeaseTable` until all its executions are resolved. Heartbeats list the tokens in
-that table, and the cluster takes back any lease that they omit.
+in a `LeasedBlock`, and keeps it in a `LeaseTable` until all its executions are *resolved*: their results are confirmed,
+or the worker has given them up. Heartbeats list the tokens in that table, and the cluster takes back any lease that
+they omit.
 """
 
 import logging
@@ -44,7 +45,7 @@ class LeasedBlock(Block):
     `next`, the pool and `Session` add to `dropped`, `AckBuffer` fills and clears the `done_` columns, and `LeaseTable`
     lowers `unresolved`.
 
-    Invariant: an execution starts at most once, and never after it was dropped.
+    Invariant: an execution starts at most once, and never after it was added to `dropped`.
 
     Invariant: `done_ids`, `done_started_ms` and `done_ended_ms` have the same length. `done_results` has that length
     too, or is empty.
@@ -61,14 +62,14 @@ class LeasedBlock(Block):
         calls: HandlerCalls | None = None,
     ) -> None:
         super().__init__(batch, received_ms=received_ms)
-        # handlers[i] runs the executions of batch.kinds[i].
+        # `handlers[i]` runs the executions whose job settings are `batch.kinds[i]`.
         self.handlers = handlers
         self.ack_buffer = ack_buffer
         self.calls = calls
         # When the block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
-        # The index of the next execution for a runner to take. Each lower index has started, was dropped, or is waiting
-        # in the pool for a free process.
+        # The index of the next execution for `RunnerPool` to take. Each lower index has started, was dropped, or is
+        # waiting in the pool for a free process.
         self.next = 0
         # Indexes of the executions that will never start here: released, cancelled or duplicate ones.
         self.dropped: set[int] = set()
@@ -83,7 +84,7 @@ class LeasedBlock(Block):
         self.done_results: list[bytes] = []
 
     def unstarted(self) -> list[int]:
-        """Returns the indexes of the executions that no runner has taken and that were not dropped."""
+        """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]
 
     def send_note(self, index: int, note: worker_pb2.Note | None, *, precedes_failure: bool = False) -> None:

@@ -1,7 +1,12 @@
 """Coordinates a serving worker: its streams to all nodes, its session, its heartbeats and its credit.
 
+The *session* is the worker's registration with the cluster. Heartbeats renew it, and all leases end with it. It
+*lapses* when it is about to expire, and the worker then stops its handlers. *Credit* is the number of executions that
+the worker allows the nodes to send. The *target* (credit.py) is how many it should have leased or requested in total.
+
 `Worker.serve` creates one `Link`. The link receives the events of every `NodeStream` and of the `RunnerPool`, and
-passes them to the current `Session`. The protocol is described in docs/worker-protocol.md.
+passes them to the current `Session`. Each stream starts with the worker's Hello and the node's Welcome, and the
+worker's Goodbye ends the session. The protocol is described in docs/worker-protocol.md.
 """
 
 import asyncio
@@ -29,18 +34,19 @@ from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
 
-# The worker stops granting credit while more results than this are unconfirmed. Without a quorum they would only pile
-# up.
+# The worker stops granting credit while the cluster has yet to confirm more results than this. Without a quorum,
+# further results would only pile up.
 _MAX_UNCONFIRMED = 65_536
-# An ordinary worker grants credit immediately once a stream can get a quarter of its part of the target. It grants any
-# smaller remainder after `_CREDIT_WAIT_S`.
+# A worker that sends no bulk grants (see `_request_work`) grants credit immediately once a stream can get a quarter of
+# its even part of the target. It grants any smaller remainder after `_CREDIT_WAIT_S`.
 _CREDIT_STEPS = 4
 _CREDIT_WAIT_S = 0.02
 # Executions that have waited this long for a slot or a process are released to other workers, because their run timeout
 # is already counting. This happens when handlers slow down, or more of them than expected need a process.
 _MAX_WAIT_S = 2.0
-# After this many consecutive heartbeats without a response, all streams may be reopened. The limit is a count and not a
-# time, so that a pause of this process is not mistaken for unresponsive nodes.
+# After this many consecutive heartbeats without a response, all streams are reconnected, provided that the session is
+# close to expiry. The limit is a count and not a time, so that a pause of this process is not mistaken for unresponsive
+# nodes.
 _MAX_MISSED_HEARTBEATS = 4
 _MIN_SLEEP_S = 0.005
 _CLEANUP_TIMEOUT_S = 2.0
@@ -90,7 +96,7 @@ class Link:
         self._name = name
         self._queues = tuple(queues)
         self._handlers = handlers
-        # The number of registered handlers at the last check, and when that number last changed.
+        # The number of registered handlers when `_announce_new_handlers` last ran, and when that number last changed.
         self._handler_count = len(handlers)
         self._handlers_changed_s = 0.0
         # The effective concurrency. If every handler needs a process, the process limit bounds it too.
@@ -105,12 +111,15 @@ class Link:
         # Round-robin cursors over the streams: one for results and releases, and one for heartbeats.
         self._route_cursor = 0
         self._heartbeat_cursor = 0
-        # Periodic heartbeats sent since the last message from any node. A Confirm with `retry` does not reset it.
+        # The number of periodic heartbeats sent since the last message from any node. A Confirm with `retry` does not
+        # reset it, because that node has no quorum and cannot renew the session.
         self._missed_heartbeats = 0
         # Set by `drain` and `close`, and never cleared. Leases that arrive afterwards are released immediately.
         self._draining = False
         # Set when Goodbye is sent. Later messages from the nodes are ignored.
         self._said_goodbye = False
+        # The task that keeps each stream connected, the task that runs `_maintain`, and the thread that detects a
+        # blocked event loop. `start` creates them, and `close` ends them.
         self._stream_tasks: dict[NodeStream, asyncio.Task[None]] = {}
         self._maintenance_task: asyncio.Task[None] | None = None
         self._loop_watch: LoopWatch | None = None
@@ -214,8 +223,8 @@ class Link:
             raise SessionOver("the node's Welcome names a different session")
         stream.session = self.session
         self._missed_heartbeats = 0
-        # Later Hellos name this cluster. Otherwise a node of another cluster would report the session as lost, which
-        # would end it on all streams.
+        # Later Hellos name this cluster, so that a node of another cluster rejects them. Otherwise that node would
+        # report the unknown session as lost, which would end it on all streams.
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
@@ -265,7 +274,8 @@ class Link:
         """Records that a heartbeat was acknowledged on this stream.
 
         If no heartbeat was acknowledged for two intervals before, the whole cluster was probably unavailable. The other
-        streams' missed heartbeats are then forgiven.
+        streams then forget their outstanding heartbeats. Otherwise `_drop_silent_streams` would take their nodes for
+        hung, and abort healthy streams.
         """
         stream.note_response()
         if time.monotonic() - session.renewed_s > 2 * session.heartbeat_interval_s:
@@ -352,8 +362,8 @@ class Link:
     def _request_work(self) -> None:
         """Grants credit for the worker's free capacity.
 
-        A high-throughput worker sends only bulk grants. Any other worker sends large grants immediately, and the
-        remainder after a short delay.
+        A worker with a high throughput saves up its credit, and sends only *bulk grants* of at least `bulk_grant_size`.
+        Any other worker sends large grants immediately, and the remainder after a short delay; see `_CREDIT_STEPS`.
         """
         self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
@@ -384,9 +394,9 @@ class Link:
             self.session.release_unstarted()
 
     def _announce_new_handlers(self) -> None:
-        """Reconnects all streams if handlers were registered since the last check.
+        """Reconnects all streams if handlers were registered since the last call.
 
-        Nodes learn of handlers from Hello.
+        A node learns a worker's handlers only from the Hello at the start of a stream.
         """
         if self._handler_count != len(self._handlers):
             self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
@@ -403,7 +413,8 @@ class Link:
         if session.ack_buffer.is_backed_up or session.ack_buffer.unconfirmed > _MAX_UNCONFIRMED:
             return 0
         free = self._target() - self.pool.unfinished - self._outstanding()
-        # Each grant becomes a lease and a Raft entry, so a worker with a backlog accumulates its credit.
+        # Each grant costs a lease and a Raft entry. A worker that has plenty of executions waiting therefore saves up
+        # its credit for a larger grant.
         return 0 if self.pool.has_backlog(free) else free
 
     def _grant_rest(self) -> None:
@@ -441,7 +452,7 @@ class Link:
             self._release_long_waiting(session)
             self._announce_new_handlers()
             if self._outstanding() > 2 * self._target():
-                # The credit was granted during a burst that is now over.
+                # The target has dropped far below the unused credit, which was granted during a burst that is now over.
                 self._withdraw_credit()
             self._request_work()
             # Without a usable stream the heartbeat stays overdue. The lower bound prevents a busy loop then.
@@ -453,8 +464,8 @@ class Link:
     def _send_heartbeat(self, session: Session) -> None:
         """Sends a heartbeat on the next stream, round-robin, preferring streams that have no heartbeat outstanding.
 
-        Rotating the streams tests each of them regularly. If the session is at risk and no node responds, this aborts
-        the streams instead, so that they reconnect.
+        Rotating the streams tests each of them regularly. If the session is close to expiry (`at_risk_from_s`) and no
+        node responds, this aborts the streams instead, so that they reconnect.
         """
         streams = [stream for stream in self._streams if stream.usable]
         if self._missed_heartbeats >= _MAX_MISSED_HEARTBEATS and time.monotonic() >= session.at_risk_from_s:
@@ -469,8 +480,8 @@ class Link:
             self._heartbeat_cursor += 1
             self._send_heartbeat_on(session, responsive[self._heartbeat_cursor % len(responsive)])
         elif time.monotonic() >= session.at_risk_from_s:
-            # A node may hang while it shuts down. Behind a load balancer, reconnecting to the same address can reach
-            # another node.
+            # No stream is usable. A half-closed stream waits for a node that is shutting down, and that node may hang.
+            # Behind a load balancer, reconnecting to the same address can reach another node.
             for stream in self._streams:
                 if stream.is_half_closed:
                     stream.abort()
@@ -488,9 +499,7 @@ class Link:
                 self._send_heartbeat_on(session, stream)
 
     def _drop_silent_streams(self, session: Session, now_s: float) -> None:
-        """Aborts each stream whose heartbeat is overdue although a later heartbeat on another stream was
-        acknowledged.
-        """
+        """Aborts each stream whose heartbeat is overdue although a later one on another stream was acknowledged."""
         for stream in self._streams:
             since_s = stream.heartbeat_pending_since_s
             if since_s is not None and session.renewed_s > since_s and now_s - since_s > session.heartbeat_interval_s:

@@ -7,7 +7,8 @@ import asyncio
 from collections.abc import Callable
 
 PERIOD_S = 10.0
-# The maximum number of events of one kind that are logged per period.
+# The maximum number of events of one kind that are logged per period. The caller chooses the kinds, such as a handler's
+# name together with an error class.
 MAX_PER_KIND = 20
 # The first event of each kind is always logged. This limits the repeats per period over all kinds, because logging a
 # traceback costs as much as running fifty executions.

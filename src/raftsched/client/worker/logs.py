@@ -14,7 +14,8 @@ from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
 from raftsched.client.worker.log_limiter import LogRateLimiter
 
-# Failures are logged under the name of the module that runs handlers, which users filter by.
+# Failures are logged under the name of the module that runs handlers, because users' logging filters refer to that
+# name.
 logger = logging.getLogger("raftsched.client.worker.runners")
 dead_letter_logger = logger.getChild("dead_letters")
 
@@ -45,7 +46,11 @@ def install_execution_log_filter() -> None:
 
 
 class FailureLog:
-    """Logs failures and snoozes. Above DEBUG level, repeats of one handler and error class are rate-limited."""
+    """Logs failures and snoozes. Only the event loop uses it.
+
+    Repeats with the same handler and error class are rate-limited, unless DEBUG logging is on. Last attempts, other
+    failures and snoozes each have their own limiter.
+    """
 
     def __init__(self) -> None:
         self._last_attempts = LogRateLimiter(partial(_summarize, dead_letter_logger.error, "last attempts"))
@@ -82,7 +87,7 @@ def _log_failure(log: Callable[..., None], context: Context, error: BaseExceptio
 def _is_printable(error: BaseException) -> bool:
     """Whether the error's text can be encoded as UTF-8.
 
-    A log file drops a record that cannot, for example one that quotes a Latin-1 file name.
+    A log file drops a record that cannot be encoded, for example one that quotes a Latin-1 file name.
     """
     try:
         "".join((str(error), *traceback.format_exception(error, limit=0))).encode()

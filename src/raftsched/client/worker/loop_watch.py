@@ -1,7 +1,7 @@
 """Detects a blocked event loop from a separate thread.
 
-A blocked loop can neither renew the session nor stop handlers whose leases expire. This module then stops the handlers
-that run in threads and processes, and logs where the loop is stuck.
+A blocked loop can neither renew the worker's session by heartbeats, nor stop the handlers when the session and its
+leases expire. This module then stops the handlers that run in threads and processes, and logs where the loop is stuck.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from raftsched.client.worker.session import Session
 
 logger = logging.getLogger(__name__)
 
-# The polling interval while there is no live session, or while the loop stays blocked.
+# The polling interval while there is no session or its handlers are already stopped, and while the loop stays blocked.
 _CHECK_INTERVAL_S = 1.0
 # The loop always gets at least this long to respond, because the whole machine may have been paused.
 _MIN_PROBE_TIMEOUT_S = 0.5
@@ -29,10 +29,12 @@ _MAX_FRAMES = 8
 class LoopWatch:
     """A daemon thread that probes the event loop when the session has not been renewed for two heartbeat intervals.
 
-    If the loop does not respond before the session's `stop_at_s`, the thread stops the handlers in threads and
-    processes. It also schedules `lapse(session)`, which runs once the loop is unblocked.
+    If the loop does not respond before `Session.stop_at_s`, which is shortly before the session can expire, the thread
+    stops the handlers in threads and processes. It also schedules `lapse(session)`, which stops the remaining handlers
+    once the loop is unblocked.
 
-    The thread only reads the session. It changes the pool only through `blame` and `stop_off_loop_handlers`.
+    The thread only reads the session. It changes the pool only through `stop_off_loop_handlers`, and through `blame`,
+    which makes the attempt that blocked the loop fail if it is leased to this worker again.
     """
 
     def __init__(
@@ -67,7 +69,7 @@ class LoopWatch:
                     return
 
     def _check(self, session: Session) -> None:
-        """Probes the event loop, and steps in if it is blocked.
+        """Probes the event loop. If it is blocked, stops the handlers in threads and processes, and logs its stack.
 
         Returns once the loop responds or the watch is closed.
         """
@@ -93,7 +95,7 @@ class LoopWatch:
             pass
 
     def _format_loop_stack(self) -> str:
-        """Returns the innermost frames of the event loop's thread as text, without the runner's frames above them."""
+        """Returns the innermost frames of the event loop's thread as text, without those that call the handler."""
         frame = sys._current_frames().get(self._loop_thread)
         frames = traceback.extract_stack(frame) if frame is not None else []
         own = [number for number, found in enumerate(frames) if found.filename == runners.__file__]

@@ -1,8 +1,8 @@
 """Reaps orphaned processes when the worker is PID 1 of a container. They would stay zombies and use up process ids.
 
-Waiting for any child would steal exit codes from handlers, and `subprocess` reports a stolen code as 0. Linux reparents
-orphans to the main thread, so only that thread's children are checked. A child that belongs to a `Popen` or
-`multiprocessing` object is reaped through that object.
+Waiting for any child would steal the exit codes of handlers' own subprocesses, and `subprocess` reports a stolen code
+as 0. Linux reparents orphans to the main thread, so only that thread's children are checked. A child that belongs to a
+`Popen` or `multiprocessing` object is reaped through that object.
 """
 
 import asyncio
@@ -31,7 +31,10 @@ async def reap_orphans() -> None:
 
 
 def _reap_from(unreaped: int) -> None:
-    """Reaps a zombie that nobody has waited for, then further zombies up to the first that has an owner."""
+    """Reaps the zombie `unreaped`, which nobody has waited for, and then further zombies.
+
+    It stops at the first zombie that belongs to a `Popen` or `multiprocessing` object.
+    """
     commands = _running_popens()
     if unreaped in commands:
         commands[unreaped].poll()

@@ -1,7 +1,8 @@
 """Captures what a handler logs and prints, so that it can be stored as the output of its attempt.
 
-A context variable identifies the attempt, so concurrent handlers never get each other's lines. Once installed, the
-hooks stay in place, and do nothing outside a handler.
+A context variable identifies the attempt, so concurrent handlers never get each other's lines. `copy_prints` and
+`copy_logs` patch the standard streams and `logging`. The patches are never removed, and capture nothing outside a
+handler.
 """
 
 import contextlib
@@ -63,7 +64,8 @@ def _write(write: Callable[[str], int], text: str) -> int:
 def copy_logs() -> None:
     """Patches all loggers to capture records.
 
-    A root handler would miss non-propagating loggers, and disable `basicConfig`.
+    A log handler on the root logger would miss non-propagating loggers, and would make `logging.basicConfig` do
+    nothing.
     """
     call_handlers = logging.Logger.callHandlers
 

@@ -17,11 +17,11 @@ class Running:
 
 
 class PoolListener(Protocol):
-    """Receives events about long-running and stuck handlers."""
+    """Receives events about long-running handlers, and about *stuck* ones, which keep running after being stopped."""
 
     @property
     def started_after_s(self) -> float:
-        """How long a handler must run before it is passed to `report_started`."""
+        """How long a handler must run before `report_started` has the cluster record it as RUNNING."""
         ...
 
     def report_started(self, running: Sequence[Running]) -> None: ...

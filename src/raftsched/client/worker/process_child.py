@@ -59,7 +59,10 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """Printed text or a progress report. The worker buffers both, because this process may be killed at any time."""
+    """Printed text or a progress report, from the attempt `author`.
+
+    Each is sent immediately and buffered by the worker, because this process may be killed at any time.
+    """
 
     author: Author | None
     content: str | worker_pb2.ProgressReport
@@ -90,12 +93,14 @@ class Outcome:
     result: bytes = b""
     # False if the handler could not be imported, or a hook failed.
     began: bool = True
+    # After a failure: the exception and its causes, as picklable values.
     chain: tuple[Raised, ...] = ()
 
 
 class _Pipe:
-    """The process's end of the pipe, shared by all threads of a handler. It implements `Calls` for the handler's
-    context.
+    """The process's end of the pipe, shared by all threads of a handler.
+
+    The handler's context makes its calls to the cluster through `ask` and `wait`.
 
     Invariant: `send` writes only while `_running`, that is, during an attempt, because the worker reads only then. A
     process that the handler has forked never writes.
@@ -106,7 +111,9 @@ class _Pipe:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+        # The id of the handler process. A child that the handler forks sees a different id.
         self._pid = os.getpid()
+        # Whether an attempt is in progress. Only the main thread changes it, in `begin` and `end`.
         self._running = False
         # The number of the last CallRequest.
         self._last_call_number = 0
@@ -144,7 +151,8 @@ class _Pipe:
             if not self.send(CallRequest(self._last_call_number, call)):
                 raise RuntimeError("a context cannot reach the cluster after its handler has ended")
             response: CallResponse = self._connection.recv()
-            # If a signal handler raised during an earlier call, as with an alarm, that call's response is still unread.
+            # If a signal handler, such as one for SIGALRM, raised during an earlier call, that call's response is still
+            # unread.
             while response.number != self._last_call_number:
                 response = self._connection.recv()
         if response.error is not None:
@@ -184,7 +192,7 @@ def serve(connection: Connection) -> None:
     use_line_buffering()
     pipe = _Pipe(connection)
     forwarder = Forwarder(pipe.send)
-    # Add the handler before the application is imported. The application's `logging.basicConfig` then does nothing,
+    # Add the log handler before the application is imported. The application's `logging.basicConfig` then does nothing,
     # instead of opening the worker's log file a second time.
     logging.root.addHandler(forwarder)
     while True:

@@ -60,8 +60,9 @@ class Forwarder(logging.Handler):
         self.addFilter(add_execution_fields)
 
     def apply_settings(self, settings: Sequence[LoggerSetting]) -> None:
-        """Applies the worker's logger settings, and removes the log handlers that importing the application created
-        here. The worker has the same handlers, so records would be written twice.
+        """Applies the worker's logger settings, and removes the log handlers that the application has created here.
+
+        The worker has the same log handlers, so records would otherwise be written twice.
         """
         for setting in settings:
             found = logging.getLogger(setting.name)

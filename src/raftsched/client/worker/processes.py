@@ -28,7 +28,7 @@ from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
 
-# How often a busy process is polled, in case neither its pipe nor its sentinel signals its exit.
+# How often a busy process is polled, in case neither its pipe nor `Process.sentinel` signals its exit.
 _CHECK_INTERVAL_S = 0.5
 # Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
@@ -118,9 +118,11 @@ class _Child:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._killed = False
+        # The process and the worker's end of its pipe; None until the first `call`, which sets both under `_lock`.
         self._process: BaseProcess | None = None
         self._connection: Connection | None = None
-        # The handlers that this process has imported. It needs the logger settings again after each new import.
+        # The names of the handlers that this process has imported. A handler's first call also sends the worker's
+        # logger settings, because importing its module may reconfigure logging.
         self._handlers_run: set[str] = set()
         # Whether the `on_process_start` hooks have run in this process.
         self._is_prepared = False
@@ -134,7 +136,8 @@ class _Child:
             if hooks and not self._is_prepared:
                 connection.send(Prepare(hooks))
                 if isinstance(prepared := self._receive(connection), Outcome) and prepared.report is not None:
-                    # The next attempt gets a fresh process, so that no hook runs twice in one process.
+                    # A hook has failed. The next attempt gets a fresh process, so that the hooks before the failed one
+                    # do not run twice in one process.
                     self.kill()
                     return prepared
                 self._is_prepared = True
@@ -182,9 +185,11 @@ class _Child:
                 parent_end, child_end = _spawn.Pipe()
                 # The process is a daemon, so that a worker that exits without closing the pool does not wait for it.
                 process = _spawn.Process(target=serve, args=(child_end,), name="raftsched-handler", daemon=True)
-                # multiprocessing flushes the streams too, but fails to start the process if a pipe is broken.
+                # multiprocessing flushes standard output and error too, but fails to start the process if one of them
+                # is a broken pipe. `flush_output` replaces such a pipe.
                 flush_output()
-                # Starting the resource tracker unblocks signals, so it must happen before they are blocked.
+                # Starting multiprocessing's resource tracker unblocks SIGINT and SIGTERM. `process.start` would do that
+                # while they must stay blocked, so the tracker is started first.
                 resource_tracker.ensure_running()
                 with stop_signals_blocked():
                     process.start()
@@ -213,8 +218,8 @@ class _Child:
 
 def _kill_group(process: BaseProcess) -> None:
     if process.pid is not None:
-        # A process that is still starting has no group yet, and no children. After it exits, the group's remaining
-        # members may belong to another user.
+        # The lookup fails for a process that is still starting, which has no group and no children yet. Permission is
+        # denied if the process has exited and the group's remaining members belong to another user.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
     process.kill()

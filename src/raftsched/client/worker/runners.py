@@ -1,7 +1,8 @@
 """The runner pool, which runs a worker's leased executions, up to `concurrency` handlers at a time.
 
 A *runner* is an asyncio task that runs one handler after another, so a handler that never suspends needs no task of its
-own. While a runner is suspended in a handler, the pool starts more runners for the waiting executions.
+own. While a runner is suspended in a handler, the pool starts more runners for the waiting executions. Each runner
+occupies one of the `concurrency` *slots*.
 
 Handlers still behave as if each had its own task: `asyncio.current_task()` works, and each starts with the same
 `contextvars` context. To keep that true, a runner exits and is replaced if a handler changed a context variable or its
@@ -39,6 +40,7 @@ _SLICE_MS = 5
 _MAX_BURST = 64
 # More waiting executions than this count as a backlog.
 _MIN_BACKLOG = 128
+# The maximum size of `RunnerPool._blockers`. The oldest entry is evicted first.
 _MAX_BLOCKERS = 1_000
 # When the worker closes, cancelled handlers get this long to finish.
 _CLOSE_TIMEOUT_S = 2.0
@@ -48,7 +50,7 @@ ASYNC, INLINE, THREAD, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.THREAD, Mode.PROC
 
 
 class EventLoopBlocked(PlainFailure):
-    """An earlier run of this attempt blocked the worker's event loop until its lease was lost."""
+    """This attempt, under an earlier lease, blocked the worker's event loop until that lease was lost."""
 
 
 # Identifies an attempt as (execution id, attempt number). A lost lease does not change the attempt number.
@@ -78,6 +80,7 @@ class RunnerPool:
         self.finished = 0
         self._concurrency = concurrency
         self._listener = listener
+        # Set by `close`, and never cleared. A handler that is cancelled afterwards is not reported as failed.
         self._closing = False
         self._failures = FailureReporter()
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
@@ -87,6 +90,7 @@ class RunnerPool:
         # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
         # go before `_waiting` once a process is free.
         self._awaiting_process: deque[tuple[LeasedBlock, int]] = deque()
+        # The runners whose tasks have not ended. The watchdog reads this same set.
         self._runners: set[Runner] = set()
         # Attempts that blocked the event loop until their lease was lost, each with the stack at which it blocked. If
         # such an attempt is leased again, it fails without running.
@@ -103,7 +107,8 @@ class RunnerPool:
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
         self._watchdog = HandlerWatchdog(self._runners, concurrency, listener, self._time_out)
-        # The clean `contextvars` context. Each runner and each call in a thread starts from a copy of it.
+        # The `contextvars` context as it was when the pool was created. Each runner and each call in a thread starts
+        # from a copy of it.
         self._context = contextvars.copy_context()
         self._context.run(current_execution.set, None)
         # Cleared when a runner starts, and set when the last runner exits and nothing is waiting.
@@ -121,13 +126,17 @@ class RunnerPool:
         return sum(runner.current is not None for runner in self._runners)
 
     def has_backlog(self, count: int) -> bool:
-        """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`. Credit can wait then."""
+        """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`.
+
+        The worker then has enough work to postpone a request for `count` more executions.
+        """
         return self.unfinished - self._concurrency > max(count, _MIN_BACKLOG)
 
     def is_streaming(self, results: int) -> bool:
-        """Whether executions wait for a slot, and together with `results` buffered results exceed `_MIN_BACKLOG`.
+        """Whether executions wait for a slot, and their number plus `results` exceeds `_MIN_BACKLOG`.
 
-        More results will follow soon then, so the flush can wait.
+        `results` is the number of results in the ack buffer. Many more will follow soon if this is true, so the buffer
+        delays its flush.
         """
         return self.unfinished - self._concurrency > max(0, _MIN_BACKLOG - results)
 
@@ -223,7 +232,10 @@ class RunnerPool:
         self._blockers[blocker] = where
 
     def report_again(self) -> None:
-        """Has the watchdog report the running executions as started again, because a report may have been lost."""
+        """Has the watchdog report the long-running executions to the cluster as started again.
+
+        It is called when an earlier report could not be sent, or may have been lost with its stream.
+        """
         for runner in self._runners:
             runner.reported = False
 
@@ -416,9 +428,9 @@ class RunnerPool:
     def _continue_in_thread(self, runner: Runner, returned: object) -> Call | None:
         """The fast path for consecutive handlers in threads, which avoids resuming the runner's task between them.
 
-        It runs on the event loop with the value that a handler returned. If that was a plain success and the next
-        execution also runs in a thread, it buffers the success and returns the next call. Otherwise it returns None,
-        and `_run` handles the outcome.
+        It runs on the event loop with the value that a handler returned. If that handler was not stopped and has no
+        output or progress to send, and the next execution also runs in a thread, it normally buffers the success and
+        returns the next call. Otherwise it returns None, and `_run` handles the outcome.
         """
         done, now_ms = runner.current, time.time_ns() // 1_000_000
         if now_ms != self._suspend_checked_ms:
@@ -451,7 +463,7 @@ class RunnerPool:
             self._yielding -= 1
 
     def _refuse_blocker(self, context: Context) -> None:
-        """Raises EventLoopBlocked if an earlier run of this attempt blocked the event loop."""
+        """Raises EventLoopBlocked if this attempt blocked the event loop under an earlier lease."""
         where = self._blockers.pop((context.execution_id, context.attempt), None)
         if where is not None:
             raise EventLoopBlocked(

@@ -1,7 +1,8 @@
 """Congestion control for the ack buffer: limits the result bytes in flight, so that heartbeats are not delayed.
 
-A heartbeat cannot overtake data in socket and proxy buffers. The window therefore starts small, and grows only while
-confirmations arrive about as fast as the fastest one so far.
+A result is in flight until a node confirms that the cluster has stored it. Heartbeats use the same streams, and cannot
+overtake data in socket and proxy buffers. The window therefore starts small, and grows only while confirmations arrive
+about as fast as the fastest one so far.
 """
 
 import math
@@ -21,6 +22,7 @@ class SendWindow:
     """
 
     def __init__(self, *, largest_bytes: int, heartbeat_interval_s: float) -> None:
+        # The size of the window, and the total size of the messages that are sent but neither confirmed nor lost.
         self.size_bytes = MIN_BYTES
         self._in_flight_bytes = 0
         self._largest_bytes = largest_bytes

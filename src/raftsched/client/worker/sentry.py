@@ -38,7 +38,8 @@ def capture(context: Context, error: BaseException) -> None:
             values = [_exception(raised) for raised in reversed(error.chain)]
             event: dict[str, Any] = {"level": "error", "exception": {"values": values}}
             if not error.chain[0].frames:
-                # Without a stack, Sentry would group the timeouts of all handlers into one issue.
+                # A run timeout without a stack gives Sentry nothing to group by, so it would put all handlers into one
+                # issue.
                 event["fingerprint"] = ["{{ default }}", context.handler]
             sdk.capture_event(event, **scope)
         else:

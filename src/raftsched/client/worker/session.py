@@ -1,7 +1,8 @@
 """The worker's side of one session: its leases, its unconfirmed results and its expiry.
 
-A session is the worker's registration with the cluster, and heartbeats renew it. All its leases expire with it, so the
-worker must stop its handlers before the cluster can consider the session expired.
+A session is the worker's registration with the cluster. It expires when no heartbeat has renewed it for its TTL. All
+its leases expire with it, so the worker must stop its handlers before the cluster can consider the session expired. A
+*route* is a stream to one node, on which messages are sent; docs/worker-protocol.md describes them.
 """
 
 import asyncio
@@ -30,13 +31,14 @@ _MAX_MARGIN_S = 1.0
 _HEARTBEAT_TIMEOUT_FRACTION = 1 / 3
 # After this fraction of the TTL without a renewal, there is just enough time left to reconnect and renew.
 _AT_RISK_FRACTION = 0.6
-# Handlers that started within the same interval of this length share one Started message. Their results carry the exact
-# start times.
+# A Started message reports long-running handlers, and has one start time for all of them. Handlers that started within
+# the same interval of this length share a message. Their results carry the exact start times.
 _STARTED_TOGETHER_MS = 50
 # The maximum number of fencing tokens in `Session._cancelled_early`.
 _MAX_EARLY_CANCELS = 1_000
 
-# An execution that was dropped for a cancel query is released after this long, in case the cancellation failed.
+# A node may ask whether a handler has started before it cancels the execution; see `Session.cancel`. If it has not, the
+# worker drops the execution, and releases it after this long in case the cancellation failed.
 _RELEASE_DROPPED_AFTER_S = 5.0
 _STOP_REASONS = {
     worker_pb2.CANCEL_REASON_RUN_TIMEOUT: StopReason.RUN_TIMEOUT,
@@ -46,11 +48,12 @@ _STOP_REASONS = {
 
 
 class Session:
-    """One session, from the Hello that opened it until it is lost or ended by Goodbye.
+    """One session, from the worker's Hello message that opened it until it is lost or the worker sends Goodbye.
 
     The session is *live* until `stop_at_s`, which each acknowledged heartbeat extends. It then *lapses*: the worker
     stops its handlers and takes no leases, but keeps sending heartbeats and finished results. A lapsed session becomes
-    live again if a heartbeat is acknowledged. `end` is final, and is called when the session is lost.
+    live again if a heartbeat is acknowledged. `end` is final, and is called when the session is *lost*: the cluster no
+    longer knows it, or the worker switches to another cluster.
 
     Only the event loop changes a session. The `LoopWatch` thread reads `lapsed` and the times. All points in time,
     including `opened_s` (when the Hello was sent), come from the monotonic clock.
@@ -226,7 +229,7 @@ class Session:
         return sum(len(indexes) for _, indexes in released)
 
     def cancel(self, route: Route, cancel: worker_pb2.CancelExecution) -> None:
-        """Handles a CancelExecution message. An execution that has not started is always dropped.
+        """Handles a CancelExecution message. An execution that has not started is always dropped, and never runs here.
 
         If `cancel.question` is set, the node only asks whether the handler has started. A running handler then
         continues, and the worker responds on `route`. Otherwise a running handler is stopped.
@@ -292,8 +295,9 @@ class Session:
     def _forget(self, block: LeasedBlock, index: int) -> None:
         """Forgets an execution that the cluster has taken back."""
         if self.ack_buffer.is_watched(block, block.ids[index]):
-            # The cluster has already recorded this timeout. The failure is sent only because its Confirm says whether
-            # the execution became a dead letter, which Sentry needs to know.
+            # The execution's run timeout has expired, and the cluster has already recorded that. The failure is sent
+            # only because the node's Confirm of it says whether the execution became a dead letter, which must be
+            # reported to Sentry.
             report = timeout_report(block.kind(index).run_timeout_ms)
             self.ack_buffer.failed(block, block.ids[index], block.received_ms, int(time.time() * 1000), report)
         else:
@@ -302,7 +306,8 @@ class Session:
     def _send_release(self, message: worker_pb2.WorkerMessage) -> None:
         """Sends a Release, and remembers it until it is known to have arrived.
 
-        Heartbeats cannot replace it: they keep listing a token as long as any execution under that token is leased.
+        Heartbeats cannot make up for a lost Release. They list whole fencing tokens, and keep listing this token as
+        long as any other execution under it is leased.
         """
         route = self._choose_route(None)
         if route is not None:

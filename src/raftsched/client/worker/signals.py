@@ -1,7 +1,8 @@
 """Installs the worker's handlers for SIGTERM, SIGINT and SIGHUP, and restores the previous ones in every forked child.
 
-A child would otherwise inherit the handlers and asyncio's wakeup socket. `Pool.terminate()` in a job's handler would
-then stop the worker, and leave the pool's processes running.
+A child would otherwise inherit these signal handlers and asyncio's wakeup socket, through which its signals would reach
+the worker's event loop. If a job's handler then called `multiprocessing.Pool.terminate()`, the SIGTERM for the pool's
+processes would stop the worker instead, and leave those processes running.
 """
 
 import asyncio
@@ -55,7 +56,9 @@ def surviving_sighup() -> Iterator[None]:
 
 @contextlib.contextmanager
 def stop_signals_blocked() -> Iterator[None]:
-    """Blocks the signals, so that a process started in this block survives them until it calls
+    """Blocks the worker's signals in the calling thread.
+
+    A process that is started in the `with` block inherits the mask, and so survives these signals until it calls
     `ignore_stop_signals`.
     """
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)

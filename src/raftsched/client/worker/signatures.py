@@ -49,7 +49,7 @@ class _Decorated:
 
     The signature does not distinguish these cases. So the first call passes both arguments. If Python then raises a
     TypeError for too many arguments, the handler's body has not started, and the call is repeated with the context
-    alone. `_takes_payload` remembers that for later calls.
+    alone. That call also clears `_takes_payload`, permanently, so that later calls pass only the context.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:

@@ -65,7 +65,7 @@ def user_frames(stack_frames: Iterable[tuple[FrameType, int]]) -> tuple[Frame, .
 def awaiting_frames(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]:
     """Yields (frame, line number) for each coroutine in a task's await chain.
 
-    `Task.get_stack` has only the outermost.
+    `Task.get_stack` would return only the frame of the outermost coroutine.
     """
     awaited: object = task.get_coro()
     while (frame := getattr(awaited, "cr_frame", None)) is not None:

@@ -1,7 +1,7 @@
 """Detects a stall: every handler slot is occupied and no handler finishes.
 
-Executions that a stalled worker has prefetched would wait there while other workers are idle. `Link` therefore
-withdraws its credit during a stall, and releases the prefetched executions.
+Executions that a stalled worker has prefetched would wait there while other workers are idle. During a stall, `Link`
+therefore withdraws its credit (its request for more executions), and releases the prefetched executions to the cluster.
 """
 
 import asyncio
@@ -10,21 +10,23 @@ from collections.abc import Callable
 
 from raftsched.client.worker.runners import RunnerPool
 
-# A stall is `_STALL_CHECKS` consecutive checks without progress. It is counted in checks and not in time, because a
-# process that was merely descheduled catches up between two checks.
+# A stall is `_STALL_CHECKS` consecutive checks in which no handler has finished. It is counted in checks and not in
+# time, so that a pause of this whole process is not mistaken for a stall: its handlers finish between the next two
+# checks.
 _CHECK_INTERVAL_S = 0.012
 _STALL_CHECKS = 3
-# After a stall longer than this, prefetching is turned off for as long as the stall is remembered.
+# A stall of up to this length is *short*. After a longer stall, prefetching stays off for `_REMEMBERED_S`.
 _SHORT_STALL_S = 0.25
 # For this long after its end, a stall's length is used to predict the next stall.
 _REMEMBERED_S = 0.5
 
 
 class StallWatch:
-    """Calls `withdraw_credit` when a stall begins, and `release` when the stall lasts longer than expected.
+    """Calls `withdraw_credit` during a stall, and `release` unless the stall is expected to end soon.
 
-    A stall is expected if a short stall ended just before, and this one is at most twice as long. For example, handlers
-    that all take 0.1 s stall the worker regularly, and the worker keeps its prefetched executions.
+    A stall is expected to end soon if a short stall ended within `_REMEMBERED_S` before it began, and it has lasted at
+    most twice as long as that one. For example, handlers that all take 0.1 s stall the worker regularly, and the worker
+    keeps its prefetched executions.
 
     Only the event loop uses this class. Invariant: the worker is stalled exactly while `_checks >= _STALL_CHECKS`. The
     count returns to 0 only when a handler finishes.

@@ -1,7 +1,8 @@
 """A worker's bidirectional gRPC stream to one node, with its handshake and automatic reconnection.
 
 `Link` runs one `NodeStream` per address. The worker opens each connection with Hello, and the node accepts it with
-Welcome.
+Welcome. All streams of a worker share one *session*, its registration with the cluster, which heartbeats renew.
+docs/worker-protocol.md describes the messages.
 """
 
 import asyncio
@@ -41,8 +42,9 @@ _MAX_BACKOFF_S = 2.0
 _STABLE_AFTER_S = 2.0
 # The error reason with which a node of another cluster rejects the Hello.
 _WRONG_CLUSTER = "WRONG_CLUSTER"
-# A heartbeat overtakes these kinds of message in the send queue. It must not overtake a Release, because the
-# heartbeat's acknowledgement is taken to prove that the Release arrived.
+# A heartbeat overtakes these kinds of message in the send queue. It must not overtake a Release, which returns
+# unstarted executions. A Release gets no response, so `Session` takes the acknowledgement of a later heartbeat to mean
+# that it arrived.
 _OVERTAKEN = frozenset({"ack", "fail", "goodbye"})
 
 
@@ -97,10 +99,12 @@ class NodeStream:
         self.node = 0
         # The session that this connection has joined, or is trying to join.
         self.session: Session | None = None
+        # How many executions the worker has allowed the node to send on this connection, and how many have arrived.
         self.credit = StreamCredit()
-        # When the oldest heartbeat without a response was sent on this stream; None if there is none.
+        # When the oldest heartbeat without a response was sent on this stream; None if there is none. The owner sets
+        # it, and aborts the stream if it gets too old while other streams respond.
         self.heartbeat_pending_since_s: float | None = None
-        # Whether a missed heartbeat has already been forgiven since the node last responded.
+        # Whether `forget_pending_heartbeat` has taken effect since the node last responded.
         self._forgiven = False
         self._owner = owner
         self._credentials = credentials
@@ -111,8 +115,10 @@ class NodeStream:
         self._queue: deque[tuple[str, bytes]] = deque()
         self._wake = asyncio.Event()
         self._welcomed = False
+        # Set by `half_close`, and cleared by the next Welcome. The timer aborts a half-closed stream that does not end.
         self._half_closed = False
         self._half_close_timer: asyncio.TimerHandle | None = None
+        # Set when a connection ends, and cleared by the next Welcome.
         self._ended = asyncio.Event()
         # Whether the latest connection attempt got a Welcome, and when. Unlike `_welcomed`, this outlasts the
         # connection.
@@ -120,6 +126,7 @@ class NodeStream:
         self._welcomed_s = 0.0
         # Whether the current outage has been logged as a warning.
         self._outage_logged = False
+        # The longest wait before the next reconnect. It doubles with each reconnect, up to `_MAX_BACKOFF_S`.
         self._backoff_s = _FIRST_BACKOFF_S
 
     def __repr__(self) -> str:
@@ -137,7 +144,10 @@ class NodeStream:
 
     @property
     def queued(self) -> int:
-        """The number of messages waiting to be written. The worker's leases bound it."""
+        """The number of messages waiting to be written.
+
+        It needs no limit, because the worker leases only a bounded number of executions to report on.
+        """
         return len(self._queue)
 
     def send(self, message: worker_pb2.WorkerMessage) -> None:
@@ -149,20 +159,25 @@ class NodeStream:
         self._wake.set()
 
     def note_response(self) -> None:
-        """Records that the node has responded, which clears any missed heartbeat."""
+        """Records that the node has responded, so that no heartbeat counts as outstanding on this stream."""
         self.heartbeat_pending_since_s = None
         self._forgiven = False
 
     def confirmed(self) -> None:
-        """Resets the backoff because results got through.
+        """Resets the reconnect backoff, because the node has confirmed results on this connection.
 
-        If a proxy keeps cutting streams short, reconnects stay fast.
+        A proxy may cut every stream before `_STABLE_AFTER_S`. The backoff would then keep growing although the streams
+        work.
         """
         if not self._half_closed:
             self._backoff_s = _FIRST_BACKOFF_S
 
     def forgive_missed_heartbeat(self) -> None:
-        """Forgives a missed heartbeat. It does so only once, so that the next heartbeat still exposes a hung node."""
+        """Forgets the outstanding heartbeat, so that the owner does not abort the stream because of it.
+
+        The owner calls this after an outage of the whole cluster, during which no node could acknowledge heartbeats. It
+        takes effect only once until the node responds, so that the next heartbeat still exposes a hung node.
+        """
         if self.heartbeat_pending_since_s is not None and not self._forgiven:
             self.heartbeat_pending_since_s = None
             self._forgiven = True
@@ -240,7 +255,8 @@ class NodeStream:
         try:
             # Connect before taking the `opening` lock, so that an unreachable node does not block the other streams.
             await call.wait_for_connection()
-            # `abort` sees the call only from here on, because cancelling the call would not interrupt the wait above.
+            # `abort` can reach the call only once it is stored here. Storing it earlier would not help, because
+            # cancelling the call does not interrupt the wait above.
             self._call = call
             await self._handshake(call)
             writer = asyncio.create_task(self._write(call))

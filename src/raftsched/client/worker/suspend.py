@@ -1,7 +1,7 @@
 """Measures how long the machine was suspended, for example while a laptop slept.
 
 The monotonic clock stops during a suspend, but leases keep expiring on the cluster. `Session` therefore deducts the
-measured time from its TTL.
+measured time from the time that its leases have left.
 """
 
 import time
@@ -14,7 +14,8 @@ _MIN_SUSPEND_S = 0.01
 
 
 def _total_suspended_s() -> float:
-    # With the clocks read in this order, a delay between the two reads cannot be mistaken for a suspend.
+    # A delay between the two reads makes the difference smaller with this order, so it cannot be mistaken for a
+    # suspend.
     return time.clock_gettime(_CLOCK_WITH_SUSPEND) - time.monotonic()
 
 
@@ -22,8 +23,8 @@ class SuspendMeter:
     """Reports each suspend once."""
 
     def __init__(self) -> None:
-        # The total suspended time that is already accounted for. Taking the larger of two reads filters out a delayed
-        # read.
+        # The total suspended time that is already accounted for. A delay between the two clocks' reads would make this
+        # baseline too small, and later look like a suspend, so the larger of two measurements is used.
         self._reported_s = max(_total_suspended_s(), _total_suspended_s())
 
     def suspended_s(self) -> float:

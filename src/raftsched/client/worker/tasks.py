@@ -39,9 +39,7 @@ def _comes_from_handler(error: BaseException) -> bool:
 
 
 async def cancel_remaining_tasks(timeout_s: float) -> None:
-    """Cancels all other asyncio tasks, and abandons those that still run after `timeout_s`, so that the
-    loop can close.
-    """
+    """Cancels all other asyncio tasks. Those that outlast `timeout_s` are abandoned, so that the loop can close."""
     others = asyncio.all_tasks() - {asyncio.current_task()}
     if not others:
         return

@@ -24,7 +24,8 @@ from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
 P = ParamSpec("P")
 T = TypeVar("T")
 Call = Callable[[], Any]
-# Runs on the event loop with a call's result. It returns the next call of the series, or None to end the series.
+# A *series* is a chain of calls that one `run_series` awaits. Its continuation runs on the event loop with each call's
+# result, and returns the next call, or None to end the series.
 Continuation = Callable[[Any], Call | None]
 
 
@@ -53,7 +54,7 @@ class DaemonThreads:
         # Whether a thread, or the event loop, has been woken and has not yet checked its queue.
         self._thread_wakeup_pending = False
         self._loop_wakeup_pending = False
-        # The number of threads started, and the number of series in flight.
+        # The number of threads started, and the number of unfinished series. Each series has one call at a time.
         self._threads = 0
         self._busy = 0
 
@@ -162,8 +163,9 @@ class DaemonThreads:
 class DaemonExecutor(ThreadPoolExecutor):
     """The event loop's default executor, used by `asyncio.to_thread`. Its shutdown waits at most `shutdown_timeout_s`.
 
-    Threads that are still busy then are abandoned. `_lock` guards the growth of `_started` (the threads) and
-    `_unfinished` (the number of queued and running calls). None in `_calls` makes one thread exit.
+    Threads that are still busy then are abandoned. `submit` appends to `_started` (the threads) and increments
+    `_unfinished` (the number of queued and running calls), and the threads decrement it, all under `_lock`. None in
+    `_calls` makes one thread exit.
     """
 
     def __init__(self, shutdown_timeout_s: float) -> None:

@@ -1,7 +1,8 @@
 """The watchdog for running handlers, which `RunnerPool` starts whenever it has work.
 
-A timer on the event loop checks every running handler. It sends progress, reports long attempts as started, enforces
-run timeouts, and detects handlers that keep running after they were stopped.
+A timer on the event loop checks every running handler. It sends the handler's progress reports, has the cluster record
+long attempts as started (RUNNING), enforces run timeouts, and detects *stuck* handlers, which keep running after they
+were stopped.
 """
 
 import asyncio
