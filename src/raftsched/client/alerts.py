@@ -17,8 +17,21 @@ from raftsched.v1 import alert_pb2, execution_pb2
 class AlertKind(StrEnum):
     """The condition that an alert reports.
 
-    STARTS_LATE to SKIPPED are conditions of alert rules. QUEUE_STALLED and the later members are built-in alarms about
-    the cluster.
+    These are the conditions of alert rules. The first four use the rule's threshold:
+
+    * STARTS_LATE: an execution started more than the threshold after it was due.
+    * NEVER_STARTED: an occurrence has been due for longer than the threshold, and has not started.
+    * RUNS_TOO_LONG: an attempt has been running for longer than the threshold.
+    * SILENT: the job came due more than the threshold ago, and has not succeeded since.
+    * REPEATED_FAILURES: several attempts in a row have failed.
+    * DEAD_LETTER, SKIPPED: an execution became a dead letter, or an occurrence was skipped.
+
+    QUEUE_STALLED and the later members are built-in alarms about the cluster. Among them:
+
+    * QUEUE_STALLED: the oldest ready execution of a queue has waited too long.
+    * NO_NEW_WORK: new work is rejected, because too many nodes' disks are nearly full.
+    * NODE_BEHIND: a member runs a release that is too old.
+    * CLOCK: a node's clock is wrong, or the replicated clock was set back.
     """
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -84,9 +97,9 @@ class DeliveryState(StrEnum):
 
 @frozen()
 class Alert:
-    """One violation of an alert rule, or a cluster alarm, whose `rule` is empty.
+    """One violation of an alert rule, or an alarm of the cluster. For an alarm, `rule` is empty.
 
-    It is open until `resolve_time` is set.
+    The alert is open until `resolve_time` is set.
     """
 
     id: int

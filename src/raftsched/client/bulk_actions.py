@@ -14,7 +14,10 @@ from raftsched.v1 import bulk_pb2
 
 
 class BulkKind(StrEnum):
-    """The kind of a bulk action. Each kind selects only the matching items that it can change."""
+    """The kind of a bulk action.
+
+    Each kind selects only the matching items that it can change. For example, RESUME_JOBS selects only paused jobs.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     REPLAY_DEAD_LETTERS = "REPLAY_DEAD_LETTERS"
@@ -39,14 +42,16 @@ class BulkState(StrEnum):
 class BulkPreview:
     """The result of `Client.preview_bulk_action`.
 
-    `count` is the number of items that the action would affect, and `example_ids` lists up to 10 of them. `newest_id`
-    is the highest id that existed at the time of the preview.
+    `count` is the number of jobs or executions that the action would affect, and `example_ids` lists up to 10 of them.
+    `newest_id` is the highest job or execution id at the time of the preview. An action that is started with this
+    preview skips higher ids.
     """
 
     count: int
     newest_id: int
     example_ids: tuple[int, ...]
-    # An opaque value for `create_bulk_action`. It identifies the counted jobs that were due but had not fired.
+    # An opaque value for `create_bulk_action`. CANCEL_EXECUTIONS also cancels runs that are due but have not fired, and
+    # so have no execution id yet. This value identifies the jobs of those runs.
     due_jobs: str = ""
 
 

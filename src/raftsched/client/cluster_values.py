@@ -153,5 +153,6 @@ class ClusterStatus:
     clock_set_back_by: timedelta | None = None
     # One sentence for each risk on this node that is not an alarm, such as listening without TLS.
     warnings: tuple[str, ...] = ()
-    # The members that this node must contact before it counts towards the quorum after starting on an empty disk.
+    # The members that must still contact this node before it counts towards the quorum. Only a node that has started on
+    # an empty disk waits in this way.
     waits_for: tuple[int, ...] = ()

@@ -24,7 +24,7 @@ _scan_json = json.JSONDecoder().raw_decode
 
 
 class StopReason(StrEnum):
-    """Why a worker stopped a handler. The handler's outcome is still reported only after CANCELLED."""
+    """Why a worker stopped a handler. The worker discards the handler's outcome, unless the reason is CANCELLED."""
 
     # A caller cancelled the execution. It is not retried, but it succeeds if the handler returns anyway.
     CANCELLED = "CANCELLED"
@@ -127,15 +127,15 @@ class Context:
         * A block that exits without an exception completes the key. Later attempts see `done`, and `result` as bytes.
         * `result` takes any value that a handler may return. A value that cannot be stored, such as one over 64 KiB,
           fails the execution permanently but still completes the key.
-        * After an exception or a lost lease, the next run takes over the key. It cannot know how far this run got.
-        * If another run currently holds the key, entering the block raises KeyBusy, which snoozes this execution.
+        * After an exception or a lost lease, the next attempt takes over the key. It cannot know how far this one got.
+        * If another attempt currently owns the key, entering the block raises KeyBusy, which snoozes this execution.
 
         Use plain `with` in a handler that runs in a thread or a process.
 
         Args:
             key: The key, within the job's namespace. Default: `idempotency_key`.
             keep: How long the key is stored after its last change, as a timedelta or in seconds. It never expires while
-                its run is in progress. Default: 7 days.
+                the attempt that claimed it is in progress. Default: 7 days.
         """
         return Dedup(
             self._calls,
@@ -227,8 +227,9 @@ class Context:
     def trace_headers(self) -> dict[str, str]:
         """The W3C trace context headers to send with outgoing requests.
 
-        They identify the current span or, if there is none, the traced call that caused this execution. The call that
-        created a recurring job is not used.
+        They identify the current span or, if there is none, the traced call that caused this execution, such as the
+        creation of a one-off job or a trigger. A recurring job's scheduled runs do not belong to the trace that created
+        the job.
         """
         origin = self._block.trace(self._index)
         if (current := trace_headers()) or origin is None or origin.is_link:

@@ -23,13 +23,13 @@ T = TypeVar("T")
 # A Client method bound to its arguments. It is picklable, so that a handler process can send it to the worker.
 ClientCall = Callable[[Client], Coroutine[Any, Any, T]]
 
-# An execution that finds its key claimed is snoozed for this long, because the other run may finish soon.
+# An execution that finds its key claimed is snoozed for this long, because the other attempt may finish soon.
 _BUSY_DELAY = timedelta(seconds=5)
 _TIMEOUT_S = 30.0
 
 
 class KeyBusy(Snooze):
-    """Another run has claimed the key, still holds its lease and has not completed the key.
+    """Another attempt has claimed the key, still holds its lease and has not completed the key.
 
     Unless the handler catches this exception, the execution is snoozed for five seconds, without a failure.
     """
@@ -109,9 +109,10 @@ class Dedup:
         keep: timedelta | float | None,
     ) -> None:
         self.key = key
-        # True if an earlier run has completed the key. The work is then already done, and `result` holds its result.
+        # True if an earlier attempt has completed the key. The work is then already done, and `result` holds its
+        # result.
         self.done = False
-        # Set this inside the `with` block to any value that a handler may return. Later runs read it as bytes.
+        # Set this inside the `with` block to any value that a handler may return. Later attempts read it as bytes.
         self.result: Any = b""
         self._calls = calls
         self._namespace = namespace
@@ -129,8 +130,8 @@ class Dedup:
             try:
                 await self._complete()
             except asyncio.CancelledError:
-                # A cancelled handler still completes its key, because otherwise the block would run again. A second
-                # cancellation interrupts this.
+                # The work is done, so the key is completed even if the handler is cancelled meanwhile. Otherwise the
+                # next attempt would repeat the work. A second cancellation interrupts this.
                 with contextlib.suppress(Exception):
                     await self._complete()
                 raise

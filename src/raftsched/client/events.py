@@ -1,4 +1,4 @@
-"""The events of the change feed, which `Client.watch` yields."""
+"""The events of the change feed: the stream of changes to jobs, executions and alerts that `Client.watch` yields."""
 
 from collections.abc import Iterator
 from datetime import datetime

@@ -9,7 +9,22 @@ from raftsched.v1 import explain_pb2
 
 
 class ExplainReason(StrEnum):
-    """The stable, machine-readable reason of an explanation. A reason from a newer release reads as UNSPECIFIED."""
+    """The stable, machine-readable reason of an explanation. A reason from a newer release reads as UNSPECIFIED.
+
+    explain.proto describes the reasons. The less obvious ones are:
+
+    * CLOCK_AHEAD: the replicated clock is ahead of the nodes' clocks, and stands still.
+    * LIMIT_FULL: the concurrency limit of a queue, tenant or handler is reached.
+    * SUSPECTED: workers crashed while they had leased the execution, so it waits for a worker that runs little else.
+    * IDLE: the queue has no ready or running executions.
+    * FAILED: the execution became a dead letter.
+    * FIRE_BACKLOG: the job is due, and the cluster has not fired it yet.
+    * CATCHING_UP: missed occurrences are running, one `catch_up_interval` apart.
+    * AWAITING_TICKS: the leader has not computed the job's next tick yet.
+    * NOT_SCHEDULED, EXCLUDED: the schedule does not include the time in question, or an `exclude` expression covers it.
+    * CLOCK_CHANGE: that local time did not exist, because the clocks went forward.
+    * NO_RECORD: no record of that time is kept, or the search did not reach it.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     NO_QUORUM = "NO_QUORUM"

@@ -18,7 +18,16 @@ class Verdict(StrEnum):
 
 
 class HealthProblemKind(StrEnum):
-    """What a health problem is about."""
+    """What a health problem is about.
+
+    * NODE: a member is not connected, or is not serving.
+    * ALARM: the cluster has an alarm, such as a full disk.
+    * CHANNEL: the latest attempt to deliver a message to an alert channel failed.
+    * NO_WORKER, NO_HANDLER: executions wait in a queue that no worker serves, or for a handler that no worker has.
+    * FAILING: jobs are being retried, or have a dead letter and no success since.
+    * DEAD_LETTERS: executions have failed permanently.
+    * ALERT: an alert rule has open alerts.
+    """
 
     UNSPECIFIED = "UNSPECIFIED"
     NODE = "NODE"

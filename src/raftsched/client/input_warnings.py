@@ -30,7 +30,8 @@ def warn_about_retry_zeros(retry: object, depth: int) -> None:
     # `dataclasses.replace` constructs a policy on behalf of its caller.
     while (package := _package_at(level)) == "dataclasses":
         level += 1
-    # SyncClient warns in the caller's thread, and then runs the same call as an asyncio task.
+    # A caller in asyncio is SyncClient's task for this call. SyncClient has already warned, in the application's
+    # thread.
     if package not in ("raftsched", "asyncio"):
         for name in zeros:
             warnings.warn(f"{name}=0 means {_MEANING_OF_ZERO[name]}", InputWarning, stacklevel=level + 1)

@@ -13,8 +13,8 @@ _TRUNCATION_NOTICE = "[earlier output truncated]\n"
 class Notes:
     """The output and progress of one attempt.
 
-    Any thread may call `write` and `set_progress`, and the event loop calls the `take_` methods. There is no lock,
-    because a signal handler that prints would deadlock on it.
+    Any thread may call `write` and `set_progress`, and the event loop calls the `take_` methods. There is no lock: a
+    signal handler that prints could interrupt a thread that holds it, and would deadlock.
 
     Invariant: `_sequence` grows by one for each new progress report that is taken, so the cluster can ignore a late or
     repeated note.
@@ -22,8 +22,8 @@ class Notes:
 
     # Whether the output is sent after a success too, and not only after a failure.
     keeps_output_on_success = False
-    # The latest progress report; and the last report that was taken for sending, with the time of the last interim
-    # note.
+    # The latest progress report; the last report that was taken for sending; and when `take_interim` last took one, by
+    # the monotonic clock.
     progress: worker_pb2.ProgressReport | None = None
     _taken_progress: worker_pb2.ProgressReport | None = None
     _taken_s = -math.inf
@@ -71,5 +71,5 @@ def _truncated(tail: str) -> str:
     if len(encoded) <= MAX_OUTPUT_BYTES:
         return encoded.decode()
     end = encoded[len(_TRUNCATION_NOTICE) - MAX_OUTPUT_BYTES :].decode(errors="ignore")
-    # Cut at a line break only if that loses at most an eighth of the text.
+    # Drop the partial first line, unless it is longer than an eighth of the text, which would lose too much.
     return _TRUNCATION_NOTICE + end[end.find("\n", 0, len(end) // 8) + 1 :]

@@ -84,8 +84,9 @@ class Retention:
     Args:
         max_age: The maximum time since an execution ended, 1 s to 10 years. Default: the cluster's setting, normally 30
             days.
-        max_executions: The number of newest executions to keep, up to 100,000. Up to a quarter more may remain.
-            Default: the cluster's setting, normally unlimited.
+        max_executions: The number of newest executions to keep, up to 100,000. Up to a quarter more may remain, because
+            the cluster recounts them only after their number has grown by that much. Default: the cluster's setting,
+            normally unlimited.
     """
 
     max_age: timedelta | None = None

@@ -31,9 +31,10 @@ T = TypeVar("T")
 
 
 class _PageByPage(Client):
-    """A Client whose listings yield whole pages, because each handoff from the loop's thread costs about 50 µs.
+    """A Client whose listings yield whole pages instead of items.
 
-    Pages are not prefetched, because the next match may be millions of jobs away, and fetching it may fail.
+    Each handoff from the event loop's thread to the caller costs about 50 µs, which is too much to pay per item. Pages
+    are not prefetched: the caller may not want the next page, whose search may scan millions of jobs, or fail.
     """
 
     def _items(self, pages: AsyncIterator[Page], values: Callable[[Page], Iterable[T]]) -> AsyncIterator[Any]:
@@ -306,7 +307,8 @@ class SyncClient:
     def _own_thread(self) -> LoopThread:
         """Returns the loop thread, starting it on first use.
 
-        An earlier start would precede a server's fork, or gevent's monkey patching.
+        A client is often created at import time. A thread that started then would be lost when a preforking server
+        forks, and would miss gevent's monkey patching.
         """
         if self._closed:
             raise ClientClosed

@@ -269,8 +269,8 @@ class Job:
     # True if the job is UPSTREAM_FAILED, but replays of its upstreams are in progress and may still let it run. Only
     # `get` and `get_by_name` set it.
     awaits_replay: bool = field(default=False, compare=False)
-    # The ids of replaced and pruned jobs of the same name that cancelling by name would cancel too. It is set only when
-    # the job was looked up by name.
+    # The ids of earlier jobs of the same name that `apply` has replaced or pruned, and that cancelling by name would
+    # cancel too. It is set only when the job was looked up by name.
     earlier_ids: tuple[int, ...] = field(default=(), compare=False)
     # A summary of the newest execution.
     last_run: Run | None = field(default=None, compare=False)
@@ -296,7 +296,8 @@ class Job:
 class Attempt:
     """One attempt at an execution, from its lease to its outcome."""
 
-    # The attempt number, starting at 1. A lost lease or a snooze uses no attempt, so the next run has the same number.
+    # The attempt number, starting at 1. A lost lease or a snooze uses no attempt, so the next lease has the same
+    # number.
     number: int
     worker: str
     lease_time: datetime | None
@@ -307,7 +308,8 @@ class Attempt:
     error_class: str
     # The fencing token of the attempt's lease.
     token: int = field(default=0, compare=False)
-    # The tail of what the handler logged and printed. It is empty after a success, except for shell jobs.
+    # The tail of what the handler logged and printed. It is empty after a success, except for jobs that run a shell
+    # command.
     output: str = field(default="", compare=False)
 
 
@@ -467,8 +469,8 @@ class Occurrence:
 class KeyClaim:
     """The result of `Client.claim_key`.
 
-    If `claimed` is set, the caller now owns the key. If `completed` is set, an earlier run finished the work, and
-    `result` holds its result. If neither is set, another run holds the key.
+    If `claimed` is set, the caller now owns the deduplication key. If `completed` is set, an earlier attempt finished
+    the work, and `result` holds its result. If neither is set, another attempt owns the key.
     """
 
     claimed: bool

@@ -16,7 +16,7 @@ from raftsched.v1 import workflow_pb2
 class WorkflowState(StrEnum):
     """The state of a workflow.
 
-    * SCHEDULED: a root step is waiting for its next scheduled time.
+    * SCHEDULED: a step without upstreams is waiting for its next scheduled time.
     * ACTIVE: the last run is in progress, and no further run will start.
     * COMPLETED: the last run has finished, and no further run will start.
     """

@@ -26,7 +26,7 @@ from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2
 
 _POLL_INTERVAL_S = 0.25
-# A node waits this long for the response of a channel's receiver.
+# A node waits this long for the webhook or mail server to respond to one delivery attempt.
 _ATTEMPT_S = 15.0
 
 
@@ -134,7 +134,8 @@ class AlertCalls(ClientPart):
     ) -> AlertChannel:
         """Creates or replaces an alert channel. The nodes' settings must allow its destination. Safe to repeat.
 
-        Replacing a channel that is backing off or STOPPED makes it send again.
+        Replacing a channel makes it send again immediately, even if it was waiting to retry or its receiver had
+        rejected it permanently (the state STOPPED).
 
         Args:
             url: The URL of a webhook.

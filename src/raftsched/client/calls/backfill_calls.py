@@ -64,7 +64,10 @@ class BackfillCalls(ClientPart):
     def backfills(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Backfill]:
-        """Lists a job's backfills, newest first. A name also covers the replaced and pruned jobs of that name."""
+        """Lists a job's backfills, newest first.
+
+        If `job_id` is a name, the list also covers earlier jobs of that name that `apply` has replaced or pruned.
+        """
         request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
         pages = pages_with_predecessors(
             self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable

@@ -15,7 +15,8 @@ class ClusterCalls(ClientPart):
 
     async def status(self, address: str | None = None, *, linearizable: bool = False) -> ClusterStatus:
         """Returns one node's view of the cluster. `address` picks one of the client's nodes; by default any node."""
-        # Omit min_index, so that a lagging node reports its lag instead of making the operator wait.
+        # Other reads wait until the node has applied this client's changes (`min_index`). This one omits that, so that
+        # a lagging node reports its lag instead of making the operator wait.
         request = build(cluster_pb2.GetStatusRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
         response = await self._pool.call(
             lambda stubs: stubs.cluster.GetStatus, request, timeout_s=self._timeout_s, address=address
@@ -45,8 +46,8 @@ class ClusterCalls(ClientPart):
     async def remove_node(self, node_id: int, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Removes a node from the cluster, and returns the remaining members. Safe to repeat.
 
-        An error's `reason` may be one of those of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node is the leader
-        and no other node can take over.
+        An error's `reason` may be one of those of `add_node`, QUORUM_AT_RISK if too few of the remaining nodes are
+        reachable, or CANNOT_LEAD if the node is the leader and no other node can take over.
         """
         response = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,

@@ -1,6 +1,7 @@
 """Coalesces a client's concurrent requests into bulk calls: job creations, and claims and completions of dedup keys.
 
-A gRPC call costs more than the work of one such request. Callers notice nothing: each gets its own response or error.
+A *dedup key* lets a handler perform a side effect only once; see `Context.dedup`. A gRPC call costs more than the work
+of one such request. Callers notice nothing: each gets its own response or error.
 """
 
 import asyncio
@@ -22,7 +23,8 @@ from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.client.transport.stubs import Method, Response, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
-# The limits of job.proto and dedup.proto. The byte limit leaves a margin for the requests' tags and lengths.
+# The limits of one bulk call, from job.proto and dedup.proto: create requests, dedup key requests, and bytes. The byte
+# limit leaves a margin for the requests' tags and lengths.
 BULK_REQUESTS = 1_000
 BULK_KEYS = 250
 BULK_BYTES = 1_000_000
@@ -222,7 +224,8 @@ class _Coalescer(ABC):
                 again = more_informative(error, again, mutates=True)
                 queued.error = more_informative(error, queued.error, mutates=True)
             elif is_unknown_field(error):
-                # Send it singly, because only a single call can adapt the request to an older node.
+                # The node is too old to know one of the request's fields. Send the request singly, because only a
+                # single call retries without such a field.
                 queued.response.set_result(None)
             else:
                 queued.response.set_exception(final_error(error, queued.error, mutates=True))
@@ -245,8 +248,8 @@ class KeyCoalescer(_Coalescer):
     """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys."""
 
     def _capacity(self) -> int:
-        # Prefer one call in flight. A worker has at most one request per handler slot, so a second call would halve the
-        # size of both.
+        # Prefer one call in flight, unless a full message is waiting. Each running handler waits for at most one
+        # request, so a second call would only split the same few requests into two smaller messages.
         return BULK_KEYS if not self._in_flight or len(self._waiting) >= BULK_KEYS else 0
 
     async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:

@@ -14,7 +14,7 @@ from raftsched.client.schedules import Calendar
 from raftsched.client.values import Job, JobSpec
 from raftsched.v1 import apply_pb2, limit_pb2
 
-# An `apply` with more resources is first validated as a whole, and then applied in chunks of this size.
+# An `apply` with more resources than this is first validated as a whole, and then applied in chunks of this size.
 SLICE = 500
 # The resource lists of an ApplyRequest, in the order in which their results are returned.
 _LISTS = ("calendars", "limits", "jobs", "workflows")
@@ -153,7 +153,7 @@ class EnsureCalls(ClientPart):
 
     async def _apply(self, request: apply_pb2.ApplyRequest) -> Sequence[Ensured]:
         jobs = len(request.jobs) + sum(len(workflow.nodes) for workflow in request.workflows)
-        # The client cannot know how much a prune removes, so it doubles the timeout.
+        # The client cannot know how many jobs a prune removes, so it allows a second full timeout for that work.
         work_s = _JOB_S * jobs + (self._timeout_s if request.prune else 0.0)
         response = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
         return [_value(result) for result in response.results]

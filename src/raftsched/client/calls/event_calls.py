@@ -1,4 +1,7 @@
-"""`Client.watch`, which reads the change feed and fails over to another node when its stream breaks."""
+"""`Client.watch`, which reads the change feed and fails over to another node when its stream breaks.
+
+The *change feed* is the ordered stream of events about jobs, executions and alerts, which every node serves.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -40,9 +43,9 @@ class EventCalls(ClientPart):
     ) -> AsyncIterator[EventBatch]:
         """Yields the changes of jobs, executions and alerts, in order. No event is lost or repeated when a node fails.
 
-        The first batch is empty and gives the starting position. Empty batches also arrive while nothing happens.
-        Raises FeedPositionLost if the next events are no longer retained, and Unavailable if no node responds within
-        the client's timeout.
+        The first batch is empty, and its `index` is the starting position. Empty batches also arrive while nothing
+        happens. Raises FeedPositionLost if the next events are no longer retained, and Unavailable if no node responds
+        within the client's timeout.
 
         Args:
             after_index: Starts after the batch with this index. Default: starts when the first batch is requested.
@@ -52,7 +55,8 @@ class EventCalls(ClientPart):
             queue: Only events of this queue.
             handler: Only events of this handler.
             jobs: Only the events of these jobs, by id or name. A name also covers the replaced jobs of that name, and
-                jobs that take the name later.
+                jobs that take the name later. With `namespace=""`, it does so only if the client's namespace is
+                "default".
         """
         request = build(event_pb2.WatchEventsRequest, after_index=after_index, from_oldest=from_oldest)
         wanted = request.filter
@@ -65,7 +69,8 @@ class EventCalls(ClientPart):
             if isinstance(job, str):
                 # Send the id as well, because the job may have lost its name by the time the stream is reopened.
                 wanted.job_ids.append(await id_of(self, job, linearizable=True, namespace=namespace or ""))
-                # Without a namespace in the filter, the node would resolve the name in "default".
+                # Without a namespace in the filter, the node resolves names in "default". If the job is in another
+                # namespace, only its id is sent.
                 if wanted.namespace or self.namespace == "default":
                     wanted.job_names.append(job)
             else:

@@ -64,7 +64,10 @@ class ExecutionCalls(ClientPart):
     def executions(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[Execution]:
-        """Lists a job's executions, newest first. A name also covers the replaced and pruned jobs of that name."""
+        """Lists a job's executions, newest first.
+
+        If `job_id` is a name, the list also covers earlier jobs of that name that `apply` has replaced or pruned.
+        """
         request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
         pages = pages_with_predecessors(
             self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable

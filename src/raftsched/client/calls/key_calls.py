@@ -1,4 +1,8 @@
-"""Low-level Client methods for deduplication keys. Handlers normally use `Context.dedup` instead."""
+"""Low-level Client methods for deduplication keys. Handlers normally use `Context.dedup` instead.
+
+A handler claims such a key before a side effect and completes it afterwards, so that a second attempt can skip the side
+effect.
+"""
 
 from datetime import timedelta
 from functools import lru_cache
@@ -38,7 +42,7 @@ class KeyCalls(ClientPart):
     async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
         """Records a claimed key as completed. Later claims receive `result`, which may have up to 64 KiB.
 
-        Safe to repeat. Raises KeyNotOwned if another run has claimed the key since.
+        Safe to repeat. Raises KeyNotOwned if another attempt has claimed the key since.
         """
         request = build(
             dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result

@@ -91,9 +91,9 @@ class ClientPart:
         return response
 
     def _refused(self, error: RaftschedError, request_id: str) -> None:
-        """Adds the request id to an error, and notes its index.
+        """Adds the request id to an error, and raises `_index` to the Raft index at which the request was rejected.
 
-        Later reads then see its cause, such as a conflicting job.
+        Later reads then see the cause of the rejection, such as a conflicting job.
         """
         error.request_id = request_id
         self._index = max(self._index, int(error.metadata.get("index", 0)))

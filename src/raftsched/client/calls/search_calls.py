@@ -86,7 +86,8 @@ class SearchCalls(ClientPart):
 
         def new_jobs(page: job_pb2.ListJobsResponse) -> Iterable[Job]:
             jobs = [job for job in _reported(page, on_progress).jobs if job.id not in seen]
-            # In this order, a job that fires between two pages would be listed again at its new next run time.
+            # When sorted by next run time, a job that fires between two pages moves to a later page. Remembering the
+            # ids keeps it from being listed twice.
             if order == JobOrder.NEXT_RUN:
                 seen.update(job.id for job in jobs)
             return map(convert.job_value, jobs)
@@ -120,7 +121,8 @@ class SearchCalls(ClientPart):
     ) -> AsyncIterator[DeadLetter]:
         """Lists the dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
 
-        With the namespace "*" (all namespaces), the newest execution always comes first.
+        With the namespace "*" (all namespaces), the order is always newest execution first, whatever `newest_first`
+        says.
         """
         wanted = execution_filter({"namespace": namespace or self.namespace, **where})
         if not wanted.namespace:

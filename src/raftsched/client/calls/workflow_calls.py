@@ -50,7 +50,7 @@ class WorkflowCalls(ClientPart):
     def workflow(
         self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[NodeState]:
-        """Lists the steps of the workflow with this id or name, with their jobs, as created.
+        """Lists the steps of the workflow with this id or name, in their order at creation, each with its job.
 
         Raises WorkflowNotFound.
         """
@@ -127,7 +127,10 @@ class WorkflowCalls(ClientPart):
         return workflow_value(response.workflow)
 
     async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
-        """Resumes every paused step. The catch-up policy of the root steps decides which missed ticks run."""
+        """Resumes every paused step.
+
+        The catch-up policy of the steps without upstreams decides which missed ticks run.
+        """
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
         response = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
@@ -151,8 +154,8 @@ class WorkflowCalls(ClientPart):
     ) -> datetime:
         """Starts a run now, and returns its scheduled time, which identifies the run for `workflow_run`.
 
-        Raises OverlapRefused if a root step's overlap policy forbids the run and `ignore_overlap` is not set. Raises
-        JobStateForbids if the workflow is paused, is cancelled, or has already had its only run.
+        Raises OverlapRefused if the overlap policy of a step without upstreams forbids the run, and `ignore_overlap` is
+        not set. Raises JobStateForbids if the workflow is paused, is cancelled, or has already had its only run.
         """
         key = key_fields(workflow, self.namespace)
         request = build(

@@ -34,8 +34,8 @@ _schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in 
 class Batcher:
     """Splits a stream of specs into requests. `batch` is the request that is being filled.
 
-    Every release must split at the same specs. Otherwise a call that is repeated with the same request_id would not
-    match the original batches.
+    Every release of the SDK must split the same specs into the same batches. Otherwise a call that is repeated with the
+    same request_id after an upgrade would send different batches, and fail with an idempotency conflict.
     """
 
     def __init__(self, namespace: str) -> None:
@@ -65,7 +65,8 @@ class Batcher:
         return full
 
     def _fill(self, job: job_pb2.Job, spec: JobSpec) -> None:
-        # `fold` is part of the key, because datetimes that differ only in `fold` compare equal but are an hour apart.
+        # `datetime.fold`, which says whether a repeated local time is the first or the second, is part of the cache
+        # key. Datetimes that differ only in it compare equal, but are an hour apart.
         folds = getattr(spec.start, "fold", 0), getattr(spec.end, "fold", 0)
         schedule = _schedule_values(spec), folds, spec.run_at is None, spec.delay is None
         settings = self._settings.of(_setting_values(spec), spec)[2]
@@ -87,14 +88,20 @@ def _set_common_settings(job: job_pb2.Job, spec: JobSpec, namespace: str) -> Non
 
 
 class _PartCache:
-    """A cache of serialized partial Job messages. `fill` sets the fields that belong to the part."""
+    """A cache of serialized partial Job messages.
+
+    A *part* is either a job's schedule or its shared settings, and `fill` sets that part's fields from a spec.
+    """
 
     def __init__(self, fill: Callable[[job_pb2.Job, JobSpec], None]) -> None:
         self._fill = fill
         self._known: dict[Hashable, tuple[object, object, bytes]] = {}
 
     def of(self, key: Hashable, spec: JobSpec) -> tuple[object, object, bytes]:
-        """Returns `run_at` and `delay` of the first spec with this key, and that spec's serialized part."""
+        """Returns `run_at` and `delay` of the first spec with this key, and that spec's serialized part.
+
+        The key omits the values of these two, so the caller must set them again if its spec has other values.
+        """
         try:
             return self._known[key]
         except KeyError:

@@ -284,7 +284,8 @@ def _rule(rule: job_pb2.DependencyRule) -> values.DependencyRule:
 
 
 def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> None:
-    # Send the message even if it stays empty. The cluster then applies its default retention.
+    # Send the message even if it stays empty, so that the field counts as set. The cluster then applies its default
+    # retention.
     message.SetInParent()
     if retention.max_age is not None:
         set_duration(message.max_age, retention.max_age, "max_age")

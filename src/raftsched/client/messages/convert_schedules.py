@@ -67,7 +67,8 @@ def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
     elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
         set_duration(job.delay, delay, "delay")
     else:
-        # A past time means now. The epoch is used because it is the same whenever the request is repeated.
+        # The spec has neither a time nor a delay, and the cluster runs a job with a past time now. The epoch is used
+        # instead of the current time, so that a repeated request is identical.
         set_time(job.run_at, EPOCH, "run_at")
 
 

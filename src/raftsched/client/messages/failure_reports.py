@@ -19,7 +19,8 @@ MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 _MAX_FRAMES = 10
-# When a traceback is shortened, this many innermost frames, and innermost application frames, are preferred.
+# When a traceback is shortened, this many innermost frames are preferred, and this many innermost frames of the
+# application's own code; see `_by_relevance`.
 _INNERMOST_FRAMES = 3
 _APPLICATION_FRAMES = 5
 _FRAME_BYTES = 600
@@ -103,7 +104,8 @@ def _report_of(error: BaseException) -> Report:
         return Report(truncate(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
     text = describe(error)
     if isinstance(error, RetryAfter):
-        # Report the cause's class, because the cause is the real failure.
+        # If RetryAfter was raised from another exception, report that exception's class, because it is the real
+        # failure.
         return Report(text, classes=class_names(error.__cause__ or error), retry_after_ms=_ms(error.delay))
     permanent = isinstance(error, PermanentError) or (isinstance(error, PlainFailure) and error.permanent)
     return Report(text, permanent, class_names(error))
@@ -127,9 +129,10 @@ def _class_names(error_class: type) -> tuple[str, ...]:
 
 
 def _ms(delay: timedelta | float) -> int:
-    """Returns the delay in milliseconds, at least 1 because 0 would mean the job's retry policy.
+    """Returns the delay in milliseconds. The result is at least 1, because 0 would select the retry policy's backoff.
 
-    The delay is validated again, because a subclass may have set it without the constructor's check.
+    The delay is validated again, because a subclass of RetryAfter or Snooze may have set it without the constructor's
+    check.
     """
     return max(1, round(checked_delay(delay) / timedelta(milliseconds=1)))
 

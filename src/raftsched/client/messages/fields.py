@@ -57,7 +57,11 @@ def build(kind: type[M], /, **fields: Any) -> M:
 
 
 def assign(message: Message, field: str, value: Any, path: str = "") -> None:
-    """Sets a scalar field. Raises InvalidField, which names `path` if given, for an argument with another name."""
+    """Sets a scalar field. Raises InvalidField for a bad value.
+
+    The error names `path` instead of `field` if it is given, for a caller whose argument has another name than the
+    field.
+    """
     try:
         setattr(message, field, value)
     except (TypeError, ValueError, AttributeError) as error:
@@ -124,7 +128,11 @@ def within(path: str) -> Iterator[None]:
 
 @contextmanager
 def counted_from(first: int) -> Iterator[None]:
-    """Adds `first` to the list index in an error's field, so that `jobs[17].name` refers to the caller's whole list."""
+    """Adds `first` to the list index in the field of an error that is raised in the `with` block.
+
+    The block sends a part of the caller's list, starting at index `first`. With `first=1000`, `jobs[17].name` becomes
+    `jobs[1017].name`.
+    """
 
     def counted(text: str) -> str:
         return re.sub(r"^(\w+)\[(\d+)\]", lambda item: f"{item[1]}[{first + int(item[2])}]", text)

@@ -43,13 +43,14 @@ class FailureConditions(_SharedFilter, total=False):
 
     # A job's id or name.
     job: int | str | None
-    # `since` and the exclusive `until` bound `Execution.change_time`. A timedelta or a number of seconds counts back
-    # from now.
+    # `since` and the exclusive `until` bound the time of the execution's latest event, `Execution.change_time`. A
+    # timedelta or a number of seconds counts back from now.
     since: datetime | timedelta | float | None
     until: datetime | timedelta | float | None
     # The exception's class name, with or without its module.
     error_class: str
     error_contains: str
+    # The id of a group of similar failures, from `Client.failures`.
     failure_group: str
 
 
@@ -84,7 +85,10 @@ def job_filter(where: JobFilter, namespace: str = "default") -> job_pb2.JobFilte
 
 
 def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> execution_pb2.ExecutionFilter:
-    """Builds an execution filter. `namespace` is used unless `where` has one, or a job id. Raises InvalidField."""
+    """Builds an execution filter. Raises InvalidField.
+
+    `namespace` is used only if `where` has neither a namespace nor a job id.
+    """
     message = execution_pb2.ExecutionFilter()
     if isinstance(where.get("job"), int):
         namespace = ALL_NAMESPACES
@@ -109,7 +113,8 @@ def bulk_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namesp
     """Builds the filter of a bulk action with `build`, and raises InvalidField for an argument with an empty value.
 
     Protobuf cannot distinguish an empty value from an unset one. `queue=""` would therefore silently widen the action
-    to all queues. None means that the argument is not given. `takes_all` is the action's `all` flag.
+    to all queues. None means that the argument is not given. `takes_all` is the action's `all` flag, with which the
+    caller confirms a filter without conditions.
     """
     if not (namespace if where.get("namespace") is None else where["namespace"]):
         raise InvalidField(f"is empty; name one, or {ALL_NAMESPACES!r} for all", field="namespace")

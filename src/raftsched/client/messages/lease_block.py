@@ -10,9 +10,9 @@ from raftsched.v1 import worker_pb2
 class Block:
     """The columns of one LeaseBatch, indexed by an execution's position in the block.
 
-    Columns that most handlers need are copied into lists up front, and the others on first use. `kinds` holds the
-    settings that executions share, and `kind_indexes` picks one for each execution. An empty `kind_indexes` means kind
-    0 for all, and an empty `payloads` means no payloads.
+    Columns that most handlers need are copied into lists up front, and the others on first use. A *kind* is a set of
+    job settings that many executions share, such as the handler, the queue and the run timeout. `kind_indexes` has each
+    execution's index into `kinds`, or is empty if all use kind 0. An empty `payloads` means no payloads.
     """
 
     def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
@@ -55,7 +55,10 @@ class Block:
         return self.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
 
     def trace(self, index: int) -> worker_pb2.TraceContext | None:
-        """Returns the trace context of the call that caused this execution, listing only this execution; or None."""
+        """Returns the trace context of the call that caused this execution, or None.
+
+        A trace context lists the executions that it applies to. The returned one lists only this execution.
+        """
         if self._traces is None:
             self._traces = {number: found for found in self.batch.traces for number in found.execution_ids}
         if (found := self._traces.get(self.ids[index])) is None:

@@ -84,15 +84,17 @@ def _pages_of_job(
 def pages_with_predecessors(
     client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
 ) -> AsyncIterator[Page]:
-    """Yields the pages of a listing for a job id, or for a name including its replaced and pruned jobs.
+    """Yields the pages of a listing for a job id or a name.
 
-    If the node is too old to accept a name, the listing covers only the name's current job.
+    A name also covers the earlier jobs of that name that `apply` has replaced or pruned. If the node is too old to
+    accept a name, the listing covers only the name's current job.
     """
 
     async def by_name() -> AsyncIterator[Page]:
         named = copy.deepcopy(request)
         if isinstance(named, execution_pb2.ListExecutionsRequest):
-            # Look the name up first to raise JobNotFound, because a filter reports an unknown name differently.
+            # Look the name up first, so that an unknown name raises JobNotFound. The filter alone would not raise that
+            # error.
             await id_of(client, job, linearizable=linearizable)
             named.filter.CopyFrom(build(execution_pb2.ExecutionFilter, namespace=client.namespace, job_name=job))
         else:

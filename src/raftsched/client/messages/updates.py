@@ -66,7 +66,8 @@ def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
 def _belongs_to_another_schedule(name: str, kind: str) -> bool:
     """Whether the setting belongs to a schedule kind other than `kind`, such as `time_zone` with `every`.
 
-    Such a setting stays out of the mask. It may be passed with an empty value, and `job_message` rejects any other.
+    Such a setting stays out of the update mask. The caller may pass it with an empty value; `job_message` rejects any
+    other value.
     """
     if name in (*_KINDS, "depends_on", "rule"):
         return name != kind
@@ -94,7 +95,8 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
             raise
         request = with_times(request, datetime.now(UTC))
     except IdempotencyConflict:
-        # The original call with this request_id may have used the fallback, and so sent a different request.
+        # An earlier call with this request_id may have made the same update by read-modify-write, and so with a
+        # different request. The conflict is ignored if the job already has the requested settings.
         async with rest_of_timeout(client, began_s, request.request_id):
             has_parts = any("." in path for path in request.update_mask.paths)
             if has_parts and request.job.id and (job := await _job_if_already_updated(client, request)):
@@ -112,7 +114,8 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
         try:
             return await _send(client, _merged(await stored_job(client, request.job.id), request))
         except IdempotencyConflict:
-            # The original call with this request_id carried another etag, so it may be the same update.
+            # An earlier call with this request_id may have made the same update. Its request carried the job's etag of
+            # that time, so the node sees a different request now.
             if job := await _job_if_already_updated(client, request):
                 return job
             raise
@@ -125,8 +128,9 @@ async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobReq
 async def _job_if_already_updated(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job | None:
     """Returns the job if it already has the requested settings, and otherwise None. It changes nothing.
 
-    The node must do the comparison, because it normalizes cron expressions. So the client sends the update with an etag
-    that cannot match. The node checks the etag only if the update would change something.
+    The node must do the comparison, because it normalizes cron expressions. The node checks an update's etag only if
+    the update would change something. So the client sends the update with an etag that cannot match: success means that
+    nothing differs, and EtagMismatch that something does.
     """
     probe = _merged(await stored_job(client, request.job.id), request)
     probe.etag = _NO_ETAG

@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-# Set only in a handler process: the parent worker's pickled Connection, by the name of each of that worker's tasks.
+# Set only in a handler process: the connection settings (a pickled Connection) of the worker that started it. They are
+# stored under the name of each of that worker's tasks, by which a TaskApp here recognizes itself as that worker's copy.
 _inherited: dict[str, bytes] = {}
-# The connection is unpickled at the first send, which reads the TLS files. So files that are being rotated cannot fail
-# a handler that sends nothing.
+# Unpickling a Connection reads its TLS files, so it is deferred until the first send. Files that are being rotated then
+# cannot fail a handler that sends nothing.
 _unpickled: Callable[[bytes], Connection] = cache(pickle.loads)
 
 
@@ -116,8 +117,9 @@ class TaskApp(Origin):
         return await asend_calls(self, calls, request_id, sender)
 
     def register_schedules(self) -> list[Ensured]:
-        """Creates, updates and removes recurring jobs to match the tasks' schedules, as a worker does when
-        it starts.
+        """Creates, updates and removes recurring jobs to match the tasks' schedules.
+
+        A worker does the same when it starts.
         """
         blocking = self.client
         return blocking._run(self._register_schedules(blocking._client))
@@ -127,7 +129,8 @@ class TaskApp(Origin):
         return await self.client._run_async(self._register_schedules)
 
     async def _register_schedules(self, client: Client) -> list[Ensured]:
-        # An assigned client may have another namespace, so use a shallow copy, which shares its connections.
+        # A client that the application has assigned to `self.client` may have another namespace. The namespace is
+        # therefore set on a shallow copy, which shares the client's connections.
         client = copy.copy(client)
         client.namespace = self.namespace
         return await register_schedules(client, dict(self._tasks), self.application)

@@ -26,7 +26,9 @@ class Body:
 
     @functools.cached_property
     def codec(self) -> "Codec":
-        """The codec is built lazily, because annotations may name classes defined later, and importing Pydantic takes
+        """The converter of the task's arguments and result to and from JSON.
+
+        It is built lazily, because annotations may name classes that are defined later, and importing Pydantic takes
         0.1 s.
         """
         from raftsched.client.tasks.codec import Codec
@@ -42,7 +44,10 @@ class Body:
         return codec.encode_result(await self._call(**codec.decode_arguments(payload)))
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Pickles the function by name. Plain pickling fails, because that name now refers to the Task object."""
+        """Pickles the function by name.
+
+        Plain pickling fails, because `@app.task` has bound that name to the Task object.
+        """
         return _imported, (self.function.__module__, self.function.__qualname__, self.name)
 
     def _call_positionally(self, /, **arguments: Any) -> Any:

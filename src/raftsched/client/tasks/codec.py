@@ -73,9 +73,7 @@ class Codec:
         self._may_return_none = _accepts_none(self._result)
 
     def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bytes:
-        """Returns the payload. Raises InvalidField for arguments that fail strict validation, or cannot be
-        read back.
-        """
+        """Returns the payload. Raises InvalidField for arguments that fail strict validation or cannot be decoded."""
         try:
             given = self._signature.bind(*args, **kwargs).arguments
         except TypeError as error:
@@ -130,8 +128,10 @@ class Codec:
         return encoded if len(encoded) <= MAX_RESULT_BYTES else encode_result(encoded, f"{self._name} returned")
 
     def decode_result(self, result: bytes) -> Any:
-        """Decodes a result. Raises InvalidField if it has another type, for example from another version of
-        the task.
+        """Decodes a result.
+
+        Raises InvalidField if it does not match the return annotation, for example because another version of the task
+        produced it.
         """
         try:
             return self._result.validate_json(result or b"null")
@@ -152,9 +152,10 @@ class Codec:
             return b""
 
     def _encode_coerced(self, result: object) -> bytes:
-        """Coerces a result to the annotated type, such as a dict to a dataclass.
+        """Coerces a result to the annotated type, such as a dict to a dataclass, and returns its JSON.
 
-        The work is done, so this is lenient.
+        Unlike arguments, a result is not validated strictly, because rejecting it would fail a task whose work is
+        already done.
         """
         reject_unevaluated(result, f"{self._name} returned")
         try:
@@ -205,7 +206,10 @@ def _is_required(parameter: inspect.Parameter) -> bool:
 def _object_of(
     fields: Mapping[str, tuple[Any, bool]], _source: object, handler: GetCoreSchemaHandler
 ) -> core_schema.CoreSchema:
-    """Builds the payload's schema. It rejects unknown arguments; each argument's own type decides on unknown fields."""
+    """Builds the payload's schema, which rejects unknown arguments.
+
+    Whether an argument may itself have unknown fields depends on that argument's type.
+    """
     members = {
         name: core_schema.typed_dict_field(handler.generate_schema(annotation), required=is_required)
         for name, (annotation, is_required) in fields.items()

@@ -48,7 +48,8 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
         is_related = planned.outcome is EnsureOutcome.PRUNED and planned.name.rpartition(".")[0] in modules
         # Another process may remove the job first.
         with contextlib.suppress(JobFinished, JobNotFound):
-            # A job that has already ended keeps its owner, so the dry run may list it.
+            # A job that has already ended keeps its owner, so the dry run may list it as pruned although there is
+            # nothing to remove.
             if not is_related or never_runs(job := await client.get(planned.id, linearizable=True)):
                 continue
             if planned.name in tasks:
@@ -56,14 +57,17 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
                 effects.append(planned)
             else:
                 logger.warning("the schedule %s has no task here: %s", planned.name, _ADVICE)
-    # Pruning also finishes any removal that another process began before it crashed.
+    # This retires the jobs that `_remove` has moved to `_RETIRING`, including any that another process moved there
+    # before it crashed.
     await client.apply([], application=_RETIRING, prune=True)
     return effects
 
 
 async def _remove(client: Client, job: Job) -> None:
-    """Cancels the job. A running job cannot be cancelled, so it moves to `_RETIRING`, whose prune lets the
-    run finish.
+    """Cancels the job.
+
+    A running job cannot be cancelled, but pruning it lets the run finish and then ends the job. Pruning under `_OWNER`
+    would also remove other applications' schedules, so the job moves to the owner `_RETIRING`, which the caller prunes.
     """
     try:
         await client.cancel(job.id)
@@ -98,7 +102,8 @@ async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], 
 async def _may_edit(client: Client) -> bool:
     """Whether the client's role allows `apply`.
 
-    Asking first keeps a plain worker out of the list of rejected callers.
+    A worker whose role does not allow it should not just try, because it would then appear in `Client.refusals`, which
+    operators check for misconfigured callers.
     """
     try:
         grant = (await client.who_am_i()).grant

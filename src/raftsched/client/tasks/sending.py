@@ -23,9 +23,10 @@ _own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
 
 
 def _disconnect_own_clients() -> None:
-    """Closes idle connections before a fork.
+    """Closes the idle connections of the tasks' default clients before a fork.
 
-    A preforking server may have sent jobs, and gRPC connections break forks.
+    A preforking server may have sent jobs already, and gRPC does not work in a child that was forked while a connection
+    was open.
     """
     for client in list(_own_clients):
         # A client that cannot work in this process has nothing to close, and its next call reports why.

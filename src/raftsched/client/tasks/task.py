@@ -92,8 +92,9 @@ class Task(Generic[P, R_co]):
         return other
 
     def check(self) -> None:
-        """Raises InvalidField if an annotation cannot be serialized as JSON. A worker checks all tasks when
-        it starts.
+        """Raises InvalidField if an annotation cannot be serialized as JSON.
+
+        A worker checks all its tasks when it starts.
         """
         _ = self._body.codec
 
@@ -118,9 +119,7 @@ class Task(Generic[P, R_co]):
 if TYPE_CHECKING:
 
     class AsyncTask(Task[P, R_co]):
-        """For type checkers only: calling an async task returns a coroutine, but its job's result is the
-        awaited value.
-        """
+        """For type checkers only: calling an async task returns a coroutine, but its job returns the awaited value."""
 
         def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...  # type: ignore[override]
 

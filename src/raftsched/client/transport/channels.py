@@ -49,14 +49,16 @@ _MAX_BACKOFF_S = 1.0
 # The timeout of a call's first attempt. It doubles after each attempt that times out. A hung node must not use up the
 # whole call timeout, and a cluster that is merely slow must not be flooded with retries.
 _FIRST_ATTEMPT_S = 3.0
-# When an attempt is stretched to the end of the call's timeout, this much is reserved for one more attempt.
+# When an attempt gets nearly all of the call's remaining time (see `_next_attempt_timeout_s`), this much is reserved
+# for one more attempt.
 _LAST_ATTEMPT_S = 1.0
 # After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
 # timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
 _COOLDOWN_S = 1.0
 _MAX_COOLDOWN_S = 30.0
 _PROBE_S = 0.5
-# The cap on the count of consecutive timeouts. Concurrent calls can produce thousands, and 2.0**1024 overflows.
+# The cap on the count of consecutive timeouts, which is the exponent of the cooldown. Concurrent calls can produce
+# thousands, and 2.0**1024 overflows.
 _MAX_TIMEOUTS = 10
 # A connection is replaced when a call on it times out and its calls have had no response for this long.
 _REPLACE_AFTER_S = 1.0
@@ -97,8 +99,8 @@ def error_of(failure: grpc.aio.AioRpcError | RaftschedError, *, mutates: bool) -
 def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
     """Returns the error to raise when the latest attempt failed with the non-retryable `error`.
 
-    That is normally `error` itself. But DisksNearlyFull says nothing about an earlier attempt with an unknown outcome
-    (`before`), which may still be applied. In that case the result is OutcomeUnknown.
+    That is normally `error` itself. But a node rejects a call with DisksNearlyFull regardless of whether an earlier
+    attempt was applied. If that attempt's outcome is unknown (`before`), the result is therefore OutcomeUnknown.
     """
     if before is None or not isinstance(error, DisksNearlyFull):
         return error
@@ -139,7 +141,10 @@ class _Connection:
         self.timing_out_since_s = None
 
     def is_silent_since(self, since_s: float) -> bool:
-        """Whether the channel is connected but has had no response since then. gRPC times out connecting by itself."""
+        """Whether the channel is connected but has had no response since `since_s`.
+
+        A channel that is still connecting does not count, because gRPC times that out by itself.
+        """
         return self.last_response_s <= since_s and self.stubs.channel.get_state() is grpc.ChannelConnectivity.READY
 
 
@@ -361,8 +366,9 @@ class ChannelPool:
             await self._close_unused()
 
     def _reload_credentials(self, files: TlsFiles) -> None:
-        """Replaces the channels after the TLS files have changed, because gRPC would reconnect with the old
-        credentials.
+        """Replaces the channels after the TLS files have changed.
+
+        An existing channel would keep using the old credentials whenever it reconnects.
         """
         if (current := files.current()) is not self._credentials:
             self._credentials = current
@@ -395,7 +401,7 @@ class ChannelPool:
             await connection.stubs.channel.close(None)
 
     def _pick(self) -> _Node:
-        """Returns the next node, round-robin, that is not cooling down. If all are, returns the first to finish."""
+        """Returns the next node, round-robin, that is not cooling down, or else the one whose cooldown ends first."""
         now_s = time.monotonic()
         nodes = self._nodes
         for offset in range(len(nodes)):

@@ -121,8 +121,9 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
 
 
 def _new_fields(message: Message, number: int, prefix: str) -> Iterator[tuple[Message, str, NewField]]:
-    """Yields (containing message, path, NEW_FIELDS entry) for each new field with this number that is set, at any
-    depth.
+    """Yields (containing message, path, NEW_FIELDS entry) for each new field that has this field number and is set.
+
+    Nested messages are searched too.
     """
     for field, value in message.ListFields():
         path = prefix + field.name

@@ -48,8 +48,8 @@ class Call(Generic[T]):
         """
         with self._cancelled_with_caller():
             while not self._done.wait(_PING_INTERVAL_S):
-                # Count pings instead of measuring time, so that a freeze of the whole process is not blamed on the
-                # loop.
+                # Count missed pings instead of measuring time, so that a freeze of the whole process is not mistaken
+                # for a stuck loop.
                 self._missed_pings += 1
                 timeout_s -= _PING_INTERVAL_S
                 stalled_s = self._missed_pings * _PING_INTERVAL_S
@@ -172,11 +172,10 @@ class LoopThread:
 
 @functools.cache
 def _shared_loop(_pid: int) -> asyncio.AbstractEventLoop:
-    """Returns the process's single loop under gevent. gRPC's sockets belong to the hub of the thread that first used
-    them.
+    """Returns the one event loop that all clients of this process share under gevent.
 
-    The loop needs a real thread. In a greenlet, it would make every other greenlet appear to be inside a running event
-    loop.
+    gevent ties gRPC's sockets to the thread that first used them, so a second loop thread could not use them. The loop
+    needs a real thread. In a greenlet, it would make every other greenlet appear to be inside a running event loop.
     """
     loop = greenlets.native_event_loop()
     greenlets.NativeThread(functools.partial(_serve, loop)).start()

@@ -83,8 +83,9 @@ def translate_proxy_error(error: RaftschedError) -> RaftschedError:
 
 
 async def enforce_timeout(call: Awaitable[Response], timeout_s: float) -> Response:
-    """Awaits a gRPC call, and enforces its timeout if gRPC fails to. gRPC's own timers depend on its
-    threads running.
+    """Awaits a gRPC call, and enforces its timeout if gRPC fails to.
+
+    gRPC's own timers fire only while its background threads run.
     """
     loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
     # The grace period starts only when the loop handles the deadline. A loop that was blocked therefore still picks up

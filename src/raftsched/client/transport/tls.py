@@ -60,7 +60,7 @@ class TlsFiles(grpc.ChannelCredentials):
         return self._current
 
     def reload(self) -> None:
-        """Rereads the files now. Otherwise `current` rereads them at most once a second."""
+        """Rereads the files now. Without this call, `current` rereads them at most once a second."""
         try:
             self._load()
         except InvalidField as error:
