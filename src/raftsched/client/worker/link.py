@@ -280,7 +280,7 @@ class Link:
         stream.note_response()
         if time.monotonic() - session.renewed_s > 2 * session.heartbeat_interval_s:
             for other in self._streams:
-                other.forgive_missed_heartbeat()
+                other.forget_pending_heartbeat()
 
     def ended(self, stream: NodeStream) -> None:
         self._connected_s = time.monotonic()

@@ -105,7 +105,7 @@ class NodeStream:
         # it, and aborts the stream if it gets too old while other streams respond.
         self.heartbeat_pending_since_s: float | None = None
         # Whether `forget_pending_heartbeat` has taken effect since the node last responded.
-        self._forgiven = False
+        self._forgot_heartbeat = False
         self._owner = owner
         self._credentials = credentials
         self._token = TokenSource(token)
@@ -161,7 +161,7 @@ class NodeStream:
     def note_response(self) -> None:
         """Records that the node has responded, so that no heartbeat counts as outstanding on this stream."""
         self.heartbeat_pending_since_s = None
-        self._forgiven = False
+        self._forgot_heartbeat = False
 
     def confirmed(self) -> None:
         """Resets the reconnect backoff, because the node has confirmed results on this connection.
@@ -172,15 +172,15 @@ class NodeStream:
         if not self._half_closed:
             self._backoff_s = _FIRST_BACKOFF_S
 
-    def forgive_missed_heartbeat(self) -> None:
+    def forget_pending_heartbeat(self) -> None:
         """Forgets the outstanding heartbeat, so that the owner does not abort the stream because of it.
 
         The owner calls this after an outage of the whole cluster, during which no node could acknowledge heartbeats. It
         takes effect only once until the node responds, so that the next heartbeat still exposes a hung node.
         """
-        if self.heartbeat_pending_since_s is not None and not self._forgiven:
+        if self.heartbeat_pending_since_s is not None and not self._forgot_heartbeat:
             self.heartbeat_pending_since_s = None
-            self._forgiven = True
+            self._forgot_heartbeat = True
 
     def half_close(self) -> None:
         """Writes the queued messages, then closes the sending side.
