@@ -68,10 +68,10 @@ async def _create_with_times(
     try:
         return await send(with_times(request, then))
     except IdempotencyConflict as conflict:
-        # Even the recovered times may differ from the original request's: it may have gone to a newer node as delays,
-        # or its time may have passed before it arrived. For jobs, the node adds "differs" to the error's metadata if
-        # anything besides the times differs, so without it this is a true repeat. For workflows the node gives no such
-        # hint.
+        # Even with the recovered times, the request may differ from the original: that may have gone to a newer node
+        # with delays, or its time may have passed before it arrived. For jobs, the node adds "differs" to the error's
+        # metadata if a requested job differs from the stored one, so without it this is a true repeat. For workflows
+        # the node gives no such hint.
         if "differs" in conflict.metadata or isinstance(request, workflow_pb2.CreateWorkflowRequest):
             raise
         first = int(conflict.metadata["first_job_id"])
