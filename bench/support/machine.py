@@ -3,6 +3,7 @@
 import os
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -32,6 +33,8 @@ def flush_ms(directory: Path) -> dict[str, float]:
 
 def commit() -> str:
     """Returns the commit of the working tree, with "+" if there are uncommitted changes. Empty outside of git."""
+    if shutil.which("git") is None:
+        return ""
     git_command = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
     done = subprocess.run(git_command, cwd=ROOT, capture_output=True, text=True, check=False)
     return done.stdout.strip()
