@@ -114,7 +114,12 @@ def limits(live: Limits) -> Iterator[Metric]:
         kind = limit_pb2.LimitScope.Name(key[keys.KIND]).removeprefix("LIMIT_SCOPE_").lower()
         labels = kind, key[keys.AFTER_KIND].decode()
         in_use[labels], allowed[labels] = leased, concurrency
-    yield gauges("limit_in_use", "Executions that count against a concurrency limit.", ["kind", "name"], in_use)
+    yield gauges(
+        "limit_in_use",
+        "Leased executions that count against a concurrency limit. `kind` is queue, tenant or handler.",
+        ["kind", "name"],
+        in_use,
+    )
     yield gauges("limit_max", "Executions that a concurrency limit allows.", ["kind", "name"], allowed)
 
 

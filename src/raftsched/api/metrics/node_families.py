@@ -43,7 +43,11 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     yield histograms("state_commit_seconds", "The duration of a synced commit of the state.", [], {(): store.commits})
     free, room, reserve = vitals.disk or (None, None, None)
     yield gauge("disk_free_bytes", "Free space on the data directory's disk.", free)
-    yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
+    yield gauge(
+        "disk_room_bytes",
+        "Free space, plus the space in the node's files that new data can reuse. The reserve is compared with this.",
+        room,
+    )
     yield gauge(
         "disk_reserve_bytes", "The free space below which the node counts as low on space: `disk_reserve`.", reserve
     )

@@ -112,8 +112,8 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--tls-require-client-certificate/--no-tls-require-client-certificate",
     default=None,
-    help="Require clients and workers to present a certificate (mutual TLS). If off, they authenticate with tokens.  "
-    "[default: on]",
+    help="Require clients and workers to present a certificate (mutual TLS). If off, anybody may call the node, "
+    "unless the cluster requires tokens.  [default: on]",
 )
 @click.option(
     "--cluster-secret-file",

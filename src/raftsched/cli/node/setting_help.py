@@ -23,18 +23,18 @@ SETTINGS_WITHOUT_OPTION = {
         "How long a stopping node waits for its workers to disconnect, and then again for calls in flight.", '"10s"'
     ),
     "log_keep_entries": SettingHelp(
-        "How many Raft log entries (at least 16, and at most 256 MiB of them) are kept for followers that lag. "
-        "A follower that needs older entries gets a snapshot.",
+        "How many Raft log entries are kept for followers that lag; at least 16. Fewer are kept if they would exceed "
+        "256 MiB. A follower that needs older entries gets a snapshot.",
         "10000",
     ),
     "disk_reserve": SettingHelp(
-        'Free disk space below which new work is refused, such as "4GiB". Without this setting, the reserve is 5 % of '
-        "the disk, but between 256 MiB and 2 GiB."
+        'Disk space that the node tries to keep free, such as "4GiB". New work is refused unless a majority of the '
+        "nodes have their reserve free. Without this setting, it is 5 % of the disk, but between 256 MiB and 2 GiB."
     ),
     "verify_every": SettingHelp('How often all nodes check their data for corruption; "0s" means never.', '"7d"'),
     "routes": SettingHelp(
-        "By node id, the address at which this node reaches another node, if that is not the other node's port in "
-        '`peers` plus 10,000. For example, 2 = "127.0.0.1:9102" reaches node 2 through a forwarded port.'
+        "Addresses for this node's Raft connections, by node id. Normally it connects to a node's host in `peers`, at "
+        'the port there plus 10,000. With 2 = "127.0.0.1:9102", it reaches node 2 through that forwarded port instead.'
     ),
     "upgrade.alarm_after": SettingHelp(
         "How long an outdated or disconnected member may block an upgrade before the alarm NODE_BEHIND is raised.",
@@ -46,7 +46,8 @@ SETTINGS_WITHOUT_OPTION = {
         'URL of an HTTP proxy for webhooks, or "none". Without this setting, HTTP_PROXY and HTTPS_PROXY apply.'
     ),
     "alerts.queue_stalled_after": SettingHelp(
-        'How long ready work may wait in a queue before the queue counts as stalled; "0s" turns this alarm off.', '"5m"'
+        'How long an execution may wait for a worker before the alarm QUEUE_STALLED is raised; "0s" turns it off.',
+        '"5m"',
     ),
     "alerts.certificate_notice": SettingHelp("How long before a certificate expires its alarm is raised.", '"30d"'),
     "alerts.smtp.server": SettingHelp("HOST:PORT of the mail server."),
