@@ -12,7 +12,6 @@ from typing import TypeVar
 from raftsched.api.audit.actions import attach_audit
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.shared_barrier import SharedBarrier
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.setting_table import level_refusal
 from raftsched.api.ports import Core, ResultReader
@@ -294,3 +293,42 @@ def remaining_s(context: RpcContext) -> float:
     if deadline_s is None:
         return MAX_WAIT_S
     return min(MAX_WAIT_S, max(0.0, deadline_s - RESPONSE_MARGIN_S, deadline_s / 2))
+
+
+class SharedBarrier:
+    """Batches concurrent linearizable reads, so that they share one read barrier (one round trip to a quorum).
+
+    `CoreGate` also uses it to wait until a restarted node has caught up. `run_barrier` must enforce its own timeout.
+
+    Invariant: at most one barrier is in flight, and at most one more waits for it to finish. A reader always joins the
+    waiting barrier. The barrier in flight started before the reader arrived, and so could miss a write that the reader
+    must see.
+    """
+
+    def __init__(self, run_barrier: Callable[[], Awaitable[int]]) -> None:
+        self._run_barrier = run_barrier
+        self._in_flight: asyncio.Task[int] | None = None
+        self._waiting: asyncio.Task[int] | None = None
+
+    async def index(self) -> int:
+        """Returns a log index that covers every write confirmed before this call.
+
+        Raises the errors of `run_barrier`.
+        """
+        if self._waiting is None:
+            self._waiting = asyncio.create_task(self._run_after(self._in_flight))
+            self._waiting.add_done_callback(_retrieve_exception)
+        # The shield keeps one cancelled reader from cancelling the barrier for the other readers.
+        return await asyncio.shield(self._waiting)
+
+    async def _run_after(self, before: asyncio.Task[int] | None) -> int:
+        if before is not None:
+            await asyncio.wait([before])
+        self._in_flight, self._waiting = self._waiting, None
+        return await self._run_barrier()
+
+
+def _retrieve_exception(barrier: asyncio.Task[int]) -> None:
+    """Retrieves the task's exception, so that asyncio does not log it as unhandled when all readers have given up."""
+    if not barrier.cancelled():
+        barrier.exception()

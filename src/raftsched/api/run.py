@@ -9,6 +9,7 @@ import logging
 import os
 import secrets
 import signal
+import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,7 +20,6 @@ import lmdb
 from raftsched.api.alerts.delivery_loop import DeliveryLoop
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.credential_reload import grpc_credentials, https_context, reload_credentials
-from raftsched.api.dns_wait import wait_for_dns
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
@@ -31,6 +31,7 @@ from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
 from raftsched.node.open_files import raise_open_files_limit
 from raftsched.node.status_warnings import warnings_of
+from raftsched.raft.peer_connection import split_address
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import LeaseEnded
 from raftsched.store.environment import unusable
@@ -46,6 +47,11 @@ HEALTH_POLL_INTERVAL_S = 1.0
 LEADERSHIP_TRANSFER_S = 3.0
 # After the last call has ended, the time allowed for responses that are still being sent.
 LAST_RESPONSES_S = 0.5
+
+
+# Longer than name servers usually cache a negative lookup.
+DNS_WAIT_S = 60.0
+DNS_POLL_INTERVAL_S = 0.5
 
 
 class Node:
@@ -230,3 +236,31 @@ def run_node(config: NodeConfig) -> None:
         if isinstance(refusal := unusable(config.data_dir, error), OSError):
             raise refusal from error
         raise
+
+
+async def wait_for_dns(config: NodeConfig) -> None:
+    """Waits until the host names that the node listens on resolve, for at most DNS_WAIT_S.
+
+    A container's name may be registered only after the container has started, so the node waits before it opens any
+    port. If a name is still missing afterwards, opening the port fails.
+    """
+    loop = asyncio.get_running_loop()
+    end_s = loop.time() + DNS_WAIT_S
+    for host in {split_address(address)[0] for address in (config.listen, config.http.listen)} - {"", "*"}:
+        has_logged = False
+        while _is_missing_in_dns(host) and loop.time() < end_s:
+            if not has_logged:
+                has_logged = True
+                logger.warning("waiting for this node's name to resolve", extra={"host": host, "at_most_s": DNS_WAIT_S})
+            await asyncio.sleep(DNS_POLL_INTERVAL_S)
+
+
+def _is_missing_in_dns(host: str) -> bool:
+    try:
+        socket.getaddrinfo(host, None)
+    except socket.gaierror:
+        return True
+    except UnicodeError:
+        # The text is not a valid host name, so waiting would not help.
+        return False
+    return False

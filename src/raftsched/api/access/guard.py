@@ -8,6 +8,7 @@ again when grants change or expire.
 
 import asyncio
 import copy
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from time import monotonic
@@ -17,13 +18,12 @@ from google.protobuf.message import Message
 
 from raftsched.api.access import required_roles, response_filter
 from raftsched.api.access.identities import Identity, identify
-from raftsched.api.access.quotas import Quotas
 from raftsched.api.access.request_scope import check_jobs, confine
 from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
-from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError
+from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError, TooManyRequests
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant, Refusal
@@ -37,6 +37,11 @@ _REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
 
 
 MAX_REFUSALS = 1_000
+
+# Once this many callers have a bucket, the buckets of idle callers are dropped.
+_MAX_BUCKETS = 20_000
+# A caller's authentication method and name. The name alone is not unique: a token may be named like a person.
+_CallerKey = tuple[int, str]
 
 
 class RefusalLog:
@@ -61,6 +66,47 @@ class RefusalLog:
 
     def newest_first(self) -> list[Refusal]:
         return list(reversed(self._entries.values()))
+
+
+class Quotas:
+    """Per-caller limits at one node: calls per second (a token bucket) and open streams.
+
+    The limits come from the caller's grant, and 0 means none. Calls and streams are counted per caller, not per grant,
+    since many people may share a grant. The counts are in memory and not replicated.
+    """
+
+    def __init__(self) -> None:
+        # For each caller, the calls left in its bucket and the time of the last refill. A full bucket allows one
+        # second's calls.
+        self._buckets: dict[_CallerKey, tuple[float, float]] = {}
+        self._streams = Counter[_CallerKey]()
+
+    def count_call(self, caller: Caller, grant: Grant, now_s: float) -> None:
+        """Takes one call from the caller's bucket. Raises TooManyRequests if the bucket is empty."""
+        if not (rate := grant.calls_per_s):
+            return
+        if len(self._buckets) >= _MAX_BUCKETS:
+            self._buckets = {other: bucket for other, bucket in self._buckets.items() if bucket[1] > now_s - 1}
+        key = caller.proof, caller.name
+        left, counted_s = self._buckets.get(key, (rate, now_s))
+        left = min(rate, left + (now_s - counted_s) * rate)
+        if left < 1:
+            raise TooManyRequests(f"{caller.name} may make {rate:,} calls a second at each node.", limit=str(rate))
+        self._buckets[key] = left - 1, now_s
+
+    @contextmanager
+    def stream(self, caller: Caller, limit: int) -> Iterator[None]:
+        """Counts a stream while it is open. Raises TooManyRequests if the caller has reached its limit."""
+        key = caller.proof, caller.name
+        if 0 < limit <= self._streams[key]:
+            raise TooManyRequests(f"{caller.name} may have {limit:,} streams open at each node.", limit=str(limit))
+        self._streams[key] += 1
+        try:
+            yield
+        finally:
+            self._streams[key] -= 1
+            if not self._streams[key]:
+                del self._streams[key]
 
 
 class Call:

@@ -178,7 +178,7 @@ def _access_mode(change: grants_pb2.SetAccessMode, _store: Store) -> AuditRecord
 
 
 # The keys are the field names in `Command.op`. Membership and leadership changes are recorded by
-# api/cluster/membership.py.
+# api/cluster/service.py.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
     "create_each": ("job.create", lambda each, store: _create(each.create, store)),

@@ -8,12 +8,13 @@ higher ids alone. A cancel of executions also covers *due jobs*: matching jobs t
 
 import asyncio
 import copy
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import islice
 
 from raftsched.api.access.guard import call_of, require_queues
-from raftsched.api.bulk.recent_previews import RecentPreviews
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -59,6 +60,52 @@ _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_DELETE_JOBS: _LEASED,
 }
 
+_MAX_PREVIEWS = 1_000
+
+
+@dataclass(slots=True)
+class _Preview:
+    fingerprint: bytes
+    newest_id: int
+    due_jobs: bulk_pb2.DueJobs | None
+    count: int
+
+
+class _RecentPreviews:
+    """A bounded list of this node's recent previews, for clients that were written for release 0.2.0.
+
+    A preview returns `newest_id` and `due_jobs`, which selects the jobs that were due. Passing both to the action
+    limits it to what the preview counted. Older clients pass only `newest_id`, so the service looks up `due_jobs` here.
+    If the preview is unknown to this node, the action leaves all due jobs alone, because it cannot distinguish the
+    counted ones from later ones.
+
+    A fingerprint is a hash of an action's kind and filter.
+    """
+
+    def __init__(self) -> None:
+        self._newest_first: deque[_Preview] = deque(maxlen=_MAX_PREVIEWS)
+
+    def note(self, fingerprint: bytes, page: bulk_pb2.PreviewBulkActionResponse, *, is_first: bool) -> None:
+        """Records a page of a preview. A later page adds its count to the preview that the first page recorded."""
+        if is_first:
+            due_jobs = page.due_jobs if page.HasField("due_jobs") else None
+            self._newest_first.appendleft(_Preview(fingerprint, page.newest_id, due_jobs, page.count))
+        elif found := self._alike(fingerprint, page.newest_id):
+            found[0].count += page.count
+
+    def due_jobs(self, fingerprint: bytes, action: bulk_pb2.BulkAction) -> bulk_pb2.DueJobs | None:
+        """Returns the due jobs of the preview that `action` is based on, or None if it is unknown or had none.
+
+        Several previews can have the same `newest_id` if nothing fired between them. This prefers one whose count
+        equals `action.expected`, in which the client passes its preview's count. Otherwise it takes the newest.
+        """
+        alike = self._alike(fingerprint, action.newest_id)
+        found = [one for one in alike if one.count == action.expected] or alike
+        return found[0].due_jobs if found else None
+
+    def _alike(self, fingerprint: bytes, newest_id: int) -> list[_Preview]:
+        return [one for one in self._newest_first if (one.fingerprint, one.newest_id) == (fingerprint, newest_id)]
+
 
 class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     """The gRPC servicer for bulk actions."""
@@ -67,7 +114,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         self._wall_ms = wall_ms
         self._gate = gate
         self._core = gate.core
-        self._previews = RecentPreviews()
+        self._previews = _RecentPreviews()
 
     async def PreviewBulkAction(
         self, request: bulk_pb2.PreviewBulkActionRequest, context: RpcContext

@@ -1,32 +1,42 @@
 """ClusterService: this node's view of the cluster, health, data verification, backups and membership changes.
 
-The health report is built in `api/health/`, backups in `backup.py`, and membership changes in `membership.py`.
+The health report is built in `api/health/`, and backups in `backup.py`.
+
+Each membership change or leadership transfer is made once per `request_id`, and gets an audit record. Request ids and
+audit records need cluster level 2. At level 1 the change is made without them rather than refused, because operators
+must be able to repair a cluster that still has nodes of the first release.
 """
 
 import asyncio
+import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
+from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
 from typing import cast
 
+from raftsched.api.audit.changes import arguments
+from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import once
 from raftsched.api.calls.validate import check_node_address, check_node_id
 from raftsched.api.cluster.backup import Backups
-from raftsched.api.cluster.membership import change_member, transfer
 from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
 from raftsched.api.health.verdict import HealthChecker
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import BackupNotRead, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
-from raftsched.state.results import VerificationStarted
-from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
+from raftsched.state.results import Repeated, VerificationStarted
+from raftsched.state.rules.requests.request_ids import was_applied
+from raftsched.v1 import audit_pb2, cluster_pb2, cluster_pb2_grpc, job_pb2
 
 # The maximum number of queues in a status response. A client may by mistake give each job its own queue, and the
 # response must still fit into a message.
@@ -186,14 +196,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def AddNode(self, request: cluster_pb2.AddNodeRequest, context: RpcContext) -> cluster_pb2.AddNodeResponse:
         check_node_id(request.id)
         check_node_address(request.address)
-        await change_member(self._gate, request, context)
+        await _change_member(self._gate, request, context)
         return cluster_pb2.AddNodeResponse(nodes=_nodes(await self._core.status()))
 
     async def RemoveNode(
         self, request: cluster_pb2.RemoveNodeRequest, context: RpcContext
     ) -> cluster_pb2.RemoveNodeResponse:
         check_node_id(request.id)
-        is_removed = await change_member(self._gate, request, context)
+        is_removed = await _change_member(self._gate, request, context)
         # If this node is the one that was removed, it may never learn that the removal committed. Omit it explicitly.
         left = [node for node in _nodes(await self._core.status()) if node.id != request.id or not is_removed]
         return cluster_pb2.RemoveNodeResponse(nodes=left)
@@ -203,7 +213,58 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     ) -> cluster_pb2.TransferLeadershipResponse:
         if request.to:
             check_node_id(request.to, "to")
-        return cluster_pb2.TransferLeadershipResponse(leader=await transfer(self._gate, request, context))
+        return cluster_pb2.TransferLeadershipResponse(leader=await _transfer_leadership(self._gate, request, context))
+
+
+async def _change_member(
+    gate: CoreGate, request: cluster_pb2.AddNodeRequest | cluster_pb2.RemoveNodeRequest, context: RpcContext
+) -> bool:
+    """Adds or removes a node. Returns False for a retry of an earlier request, which changes nothing."""
+    core = gate.core
+    address = request.address if isinstance(request, cluster_pb2.AddNodeRequest) else ""
+    announce = command_pb2.AnnounceMember(node=request.id, address=address, once=once(request, "node", request.id))
+    if core.machine.level >= levels.LEVEL_2:
+        announce.record.CopyFrom(_audit_record("node.add" if address else "node.remove", request.id, context, address))
+        for peer in (await core.status()).peers:
+            announce.known.members.add(node=peer.node_id, address=peer.address)
+        if isinstance(await gate.submit(command_pb2.Command(announce_member=announce), context), Repeated):
+            return False
+    ask = partial(core.add_node, request.id, address) if address else partial(core.remove_node, request.id)
+    await gate.change(ask, context)
+    return True
+
+
+async def _transfer_leadership(
+    gate: CoreGate, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext
+) -> int:
+    """Transfers leadership, and returns the id of the leader afterwards, or 0 if none is known.
+
+    The transfer itself is not a command in the Raft log. Once it is done, a separate command stores the audit record
+    and the request id.
+    """
+    core = gate.core
+    if not request.HasField("request_id"):
+        request.request_id = str(uuid.uuid4())
+    named = once(request, "leader")
+    assert named is not None
+    is_recorded = core.machine.level >= levels.LEVEL_2
+    is_repeated = False
+    if is_recorded:
+        await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
+        with core.store.read() as view:
+            is_repeated = was_applied(view, named)
+    if not is_repeated:
+        await gate.change(partial(core.transfer_leadership, request.to or None), context)
+    leader = (await core.status()).leader_id or 0
+    if is_recorded and not is_repeated:
+        note = command_pb2.NoteTransfer(record=_audit_record("node.lead", request.to or leader, context))
+        await gate.submit(command_pb2.Command(note_transfer=note, once=named), context)
+    return leader
+
+
+def _audit_record(action: str, node: int, context: RpcContext, address: str = "") -> audit_pb2.AuditRecord:
+    changes = arguments(address=address)
+    return audit_pb2.AuditRecord(action=action, name=str(node), caller=caller_of(context), changes=changes)
 
 
 def _dead_letter_alarm(dead_letters: int, quota: int) -> list[cluster_pb2.Alarm]:

@@ -3,14 +3,15 @@
 import hashlib
 import html
 import json
+import posixpath
 import re
 from collections.abc import Mapping
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 from aiohttp import web
 
-from raftsched.api.http.bundler import join_modules
 from raftsched.api.http.cross_site import member_origins
 from raftsched.api.http.routes import ROUTES
 from raftsched.api.ports import Core
@@ -29,6 +30,10 @@ _POLICY = (
 )
 # Matches the origins that a Content-Security-Policy can list. It has no syntax for IPv6 addresses.
 _SOURCE = re.compile(r"https?://[a-z0-9.-]+(:[0-9]+)?")
+
+_IMPORT = re.compile(r'^import (\{(?:\s*\w+,)*\s*\w*\s*\}) from "(\.[^"]+)";', re.MULTILINE)
+_EXPORT = re.compile(r"^export (?=(?:const|class|function|async function) (\w+))", re.MULTILINE)
+_OTHER_FORM = re.compile(r"^(import|export)\b.*", re.MULTILINE)
 
 
 class Dashboard:
@@ -77,3 +82,28 @@ def _files() -> Mapping[str, bytes]:
     texts["all.js"] = join_modules({name: text for name, text in texts.items() if name.endswith(".js")})
     texts["all.css"] = "\n".join(texts[f"styles/{name}.css"] for name in _STYLES)
     return {name: text.encode() for name, text in texts.items()}
+
+
+def join_modules(sources: Mapping[str, str]) -> str:
+    """Bundles ES modules into one file, because some 90 requests to a busy node would delay the page.
+
+    `sources` maps paths to source text. Each module becomes a function that returns its exports. This works for named
+    imports without cycles, and for exported constants, functions and classes. Raises ValueError for an import cycle or
+    any other form.
+    """
+    imports = {path: [_imported_path(path, line) for line in _IMPORT.finditer(text)] for path, text in sources.items()}
+    parts = (_as_function(path, sources[path]) for path in TopologicalSorter(imports).static_order())
+    return "\n".join(["const $modules = {};", *parts])
+
+
+def _imported_path(path: str, line: re.Match[str]) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(path), line[2]))
+
+
+def _as_function(path: str, text: str) -> str:
+    body = _IMPORT.sub(
+        lambda line: f'const {line[1]} = $modules["{_imported_path(path, line)}"];', _EXPORT.sub("", text)
+    )
+    if other := _OTHER_FORM.search(body):
+        raise ValueError(f"{path} cannot be joined because of this line: {other[0]}")
+    return f'$modules["{path}"] = (() => {{\n{body}\nreturn {{ {", ".join(_EXPORT.findall(text))} }};\n}})();\n'

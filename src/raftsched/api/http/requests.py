@@ -11,7 +11,6 @@ from typing import Any
 from aiohttp import web
 from google.protobuf.message_factory import GetMessageClass
 
-from raftsched.api.http import empty_filters
 from raftsched.api.http.bodies import parse_body
 from raftsched.api.http.mapping.query import query_document
 from raftsched.api.http.mapping.reading import read_into, set_path
@@ -20,7 +19,11 @@ from raftsched.api.http.problems import Problem, invalid
 from raftsched.api.http.route import HEADER_OF_FIELD, Route
 from raftsched.api.http.routes import ALL_EXECUTIONS
 from raftsched.api.jobs.partial_updates import PARTS
-from raftsched.v1 import job_pb2
+from raftsched.v1 import access_pb2, apply_pb2, bulk_pb2, job_pb2
+
+_WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
+_EMPTY = "is empty; give a value, or leave it out"
+_NOT_ONE_OFFS = "false does not choose the one-off jobs; leave it out to take both kinds"
 
 
 def request_message(
@@ -35,11 +38,11 @@ def request_message(
     if document and not route.has_body:
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
     read_into(message, document)
-    empty_filters.refuse_empty_conditions(message, document)
+    _refuse_empty_conditions(message, document)
     with attributed_to("parameter"):
-        empty_filters.refuse_empty_namespace(message, request.query)
+        _refuse_empty_namespace(message, request.query)
         _read_query(message, route, request)
-        empty_filters.refuse_not_recurring(message, request.query)
+        _refuse_not_recurring(message, request.query)
         for name, text in variables.items():
             if name != route.id_or_name or path_id is not None:
                 set_path(message, route.variables[name], text, (name,))
@@ -107,6 +110,44 @@ def _read_headers(message: Any, route: Route, request: web.Request) -> None:
             for position, one in enumerate(message.requests):
                 if not one.HasField("request_id"):
                     set_path(one, fields_along(one.DESCRIPTOR, "request_id"), key and f"{key}/{position}", (header,))
+
+
+def _refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
+    """Raises Problem for an empty namespace, or for a condition in a bulk action's filter that protobuf would drop.
+
+    Protobuf cannot distinguish an empty value from an absent one, so the gRPC services cannot make this check. For
+    example, a bulk action whose filter has `"queue": ""` would silently affect all queues.
+    """
+    _refuse_empty_namespace(message, document)
+    if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
+        return
+    for key, value in document[side].items():
+        alone = type(getattr(message.action, side))()
+        read_into(alone, {key: value})
+        if key == "recurring" and value is False:
+            raise invalid((side, key), _NOT_ONE_OFFS)
+        if value is not None and value is not False and not alone.ListFields():
+            raise invalid((side, key), _EMPTY)
+
+
+def _refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
+    """Raises Problem for `?recurring=false` in ListJobs.
+
+    It looks as if it selected one-off jobs. But protobuf treats false as unset, so it would list all jobs.
+    """
+    if isinstance(message, job_pb2.ListJobsRequest) and "recurring" in query and not message.filter.recurring:
+        raise invalid(("recurring",), _NOT_ONE_OFFS)
+
+
+def _refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
+    """Raises Problem for an explicitly empty namespace in two calls that remove things.
+
+    An Apply with `prune` would remove resources from the namespace "default". A RevokeGrant would not be restricted to
+    any namespace.
+    """
+    prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
+    if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":
+        raise invalid(("namespace",), _EMPTY)
 
 
 def _changed_fields(document: Mapping[str, Any]) -> list[str]:

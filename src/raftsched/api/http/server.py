@@ -146,7 +146,7 @@ class HttpServer:
     async def _scrape(self, request: web.Request) -> web.Response:
         await self._access.admit(METRICS, request)
         # Prometheus and compatible agents send this header. Such a client scrapes repeatedly, so the node remembers
-        # which series it has seen, and reports each new series as 0 at first (see api/metrics/scrapers.py).
+        # which series it has seen, and reports each new series as 0 at first (see api/metrics/scrape.py).
         repeats = "X-Prometheus-Scrape-Timeout-Seconds" in request.headers
         scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
         return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})

@@ -7,12 +7,13 @@ from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 from aiohttp import web
 
 from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.http import bodies, input_warnings, links
+from raftsched.api.http import bodies, input_warnings
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, grpc_path
 from raftsched.api.http.jobs import JobCalls
@@ -147,10 +148,26 @@ def _response(route: Route, request: web.Request, response: Any, recent: Sequenc
         document["recent_executions"] = [*map(document_of, recent)]
     headers = {}
     if route.creates:
-        headers["Location"] = links.external_path(request, route.creates.format_map(document))
+        headers["Location"] = _external_path(request, route.creates.format_map(document))
     if etag := document.get("etag"):
         headers["ETag"] = f'"{etag}"'
     if (cursor := document.get("next_cursor")) and not route.has_body:
-        headers["Link"] = f'<{links.next_page(request, cursor)}>; rel="next"'
+        headers["Link"] = f'<{_next_page_path(request, cursor)}>; rel="next"'
     body = json_text.serialize(document, split_depth=2 if response.ByteSize() >= THREAD_FROM_BYTES else 0)
     return web.Response(status=route.status, body=body + b"\n", content_type="application/json", headers=headers)
+
+
+def _external_path(request: web.Request, path: str) -> str:
+    """Returns the path as the client sees it, also behind a reverse proxy, for a `Location` or `Link` header.
+
+    It prepends the prefixes in X-Forwarded-Prefix. Each proxy of a chain may have added one.
+    """
+    stated = "/".join(request.headers.getall("X-Forwarded-Prefix", ())).replace(",", "/")
+    # The header is untrusted. A path that starts with "//" or "/\" would point to another host, so empty segments are
+    # dropped and backslashes are escaped.
+    segments = filter(None, map(str.strip, stated.split("/")))
+    return "".join("/" + quote(one, safe="%:@!$&'()*+=", errors="replace") for one in segments) + path
+
+
+def _next_page_path(request: web.Request, cursor: str) -> str:
+    return _external_path(request, request.rel_url.update_query(cursor=cursor).raw_path_qs)

@@ -10,7 +10,7 @@ from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, progress
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import job_record
-from raftsched.state.queries.recent_runs import recent_runs
+from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import jobs
 from raftsched.store.environment import Store, View
 from raftsched.v1 import job_pb2

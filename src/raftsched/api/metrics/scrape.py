@@ -14,10 +14,9 @@ from prometheus_client.core import Metric
 
 from raftsched.api.metrics import job_families, node_families
 from raftsched.api.metrics.calls import CallMeters
-from raftsched.api.metrics.scrapers import Scrapers
 from raftsched.api.ports import Core
 from raftsched.model.errors import RaftschedError
-from raftsched.model.meters import Meter, Reader
+from raftsched.model.meters import Labels, Meter, Reader, Series
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
@@ -28,6 +27,43 @@ log = logging.getLogger(__name__)
 
 # Every version of Prometheus reads this format.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+_MAX_SCRAPERS = 32
+# In a server's very first scrape, only series younger than this count as new. Zeroing older series would make old
+# events look like a sudden increase.
+NEW_MS = 5 * 60_000
+
+
+class Scraper:
+    """Makes each new series appear as 0 in the first scrape in which one Prometheus server sees it.
+
+    Prometheus's increase() and rate() ignore a series' first sample, so a counter that first appears as 1 would lose
+    that event. The real value follows in the next scrape. Only one thread at a time may use a Scraper.
+    """
+
+    def __init__(self) -> None:
+        self._seen: dict[Meter, dict[Labels, Series]] = {}
+
+    def read(self, meter: Meter, now_ms: int) -> dict[Labels, Series]:
+        """Like `meter.read`, but returns zeros for each series that this server has not seen before."""
+        present, seen = meter.read(now_ms), self._seen.get(meter)
+        if seen is None:
+            seen = {labels: one for labels, one in present.items() if now_ms - one.first_ms > NEW_MS}
+        self._seen[meter] = present
+        return {labels: one if seen.get(labels) is one else Series(one.bounds) for labels, one in present.items()}
+
+
+class Scrapers:
+    """An LRU cache of the Prometheus servers that have scraped this node."""
+
+    def __init__(self) -> None:
+        self._known: dict[Hashable, Scraper] = {}
+
+    def of(self, identity: Hashable) -> Scraper:
+        scraper = self._known[identity] = self._known.pop(identity, Scraper())
+        if len(self._known) > _MAX_SCRAPERS:
+            del self._known[next(iter(self._known))]
+        return scraper
 
 
 class Metrics:
@@ -42,7 +78,7 @@ class Metrics:
     async def scrape(self, scraper: Hashable | None = None) -> bytes:
         """Returns the metrics in Prometheus's text format.
 
-        `scraper` identifies a Prometheus server, for which each new series first appears as 0 (see scrapers.py). With
+        `scraper` identifies a Prometheus server, for which each new series first appears as 0 (see `Scraper`). With
         None, all series have their current values.
         """
         async with self._lock:

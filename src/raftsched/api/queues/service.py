@@ -22,9 +22,7 @@ from raftsched.model.errors import QueueNotFound
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import get_worker
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
-from raftsched.state.queries.queue_history import queue_history
-from raftsched.state.queries.queues import list_queues
-from raftsched.state.queries.upcoming import count_retrying, count_scheduled
+from raftsched.state.queries.queues import count_retrying, count_scheduled, list_queues, queue_history
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View

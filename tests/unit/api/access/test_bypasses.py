@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.api.access import guard
-from raftsched.api.access.quotas import Quotas
+from raftsched.api.access.guard import Quotas
 from raftsched.client import AccessMode, JobNotFound, JobSpec, Node, PermissionDenied, Role, WorkflowSpec
 from raftsched.model.errors import TooManyRequests
 from raftsched.v1 import access_pb2, apply_pb2, apply_pb2_grpc, audit_pb2, bulk_pb2, bulk_pb2_grpc, job_pb2

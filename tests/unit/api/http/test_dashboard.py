@@ -4,8 +4,7 @@ import re
 
 import pytest
 
-from raftsched.api.http.bundler import join_modules
-from raftsched.api.http.dashboard import DIRECTORY
+from raftsched.api.http.dashboard import DIRECTORY, join_modules
 from tests.unit.api.http.support import Http
 
 

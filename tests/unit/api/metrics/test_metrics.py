@@ -9,8 +9,7 @@ from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftsched.api.metrics.calls import CallMeters
-from raftsched.api.metrics.scrape import Scrape
-from raftsched.api.metrics.scrapers import NEW_MS, Scrapers
+from raftsched.api.metrics.scrape import NEW_MS, Scrape, Scrapers
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.meters import DISK_BOUNDS_S, IDLE_MS, Meter, Reader, Series

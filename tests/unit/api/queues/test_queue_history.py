@@ -11,7 +11,7 @@ from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.node.timings_loop import EVERY_S, TimingsLoop
-from raftsched.state.queries import upcoming
+from raftsched.state.queries import queues as queue_queries
 from tests.unit.api.harness import Harness
 from tests.unit.api.support import LocalCore, running_api
 
@@ -91,7 +91,7 @@ async def test_an_outlook_counts_retries_and_scheduled_jobs(harness: Harness, mo
     mail = await client.queue_outlook("mail")
     assert (mail.retrying, mail.scheduled) == (0, 1)
 
-    monkeypatch.setattr(upcoming, "MAX_WORK", 8)
+    monkeypatch.setattr(queue_queries, "MAX_COUNT_WORK", 8)
     partial = await client.queue_outlook("default")
     assert (partial.retrying_is_partial, partial.scheduled_is_partial) == (True, True)
     assert partial.scheduled < 701
