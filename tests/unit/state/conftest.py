@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.state.memory import catalog
-from raftsched.state.rules.firing import batch_policies
+from raftsched.state.rules.firing import fire_batch
 from raftsched.state.rules.firing.fire_batch import Batch
 from tests.unit.state.support.machines import Node
 
@@ -31,7 +31,7 @@ def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr(
             catalog, "decode_profile", lambda *row, **how: replace(usual(*row, **how), fires_in_batches=False)
         )
-        monkeypatch.setattr(batch_policies, "needs_decision", lambda *_arguments: True)
+        monkeypatch.setattr(fire_batch, "needs_decision", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.
         monkeypatch.delattr(Batch, "add")
         monkeypatch.delattr(Batch, "add_one_offs")

@@ -27,7 +27,8 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
 from raftsched.state.rules import audit
 from raftsched.state.rules.dependencies import workflows
-from raftsched.state.rules.firing import overdue_runs
+from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.jobs import bulk_actions, operation_queue
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
@@ -35,7 +36,7 @@ from raftsched.state.rules.stopping.pausing import pause_job
 from raftsched.store import keys, rows
 from raftsched.store.jobs import bulk_rows
 from raftsched.store.jobs.declarations import workflow_size
-from raftsched.v1 import bulk_pb2
+from raftsched.v1 import bulk_pb2, execution_pb2
 
 MAX_RUNNING = 100
 MAX_KEPT = 1_000
@@ -49,6 +50,11 @@ _LAST_SECOND = 253_402_300_800
 # These errors mean that the item has finished or been deleted since the leader found it. It is silently skipped.
 _NO_LONGER_MATCHES = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
 _REFUSED = (errors.JobRunning, errors.JobStateForbids, errors.IllegalTransition, errors.NotDeadLetter)
+
+# The most occurrences of one job that one call of `_fire_overdue` fires. It then reads at most twice that many of the
+# job's newest executions: those that it has created, and as many again that a Fire command may have created before.
+_OVERDUE_AT_ONCE = 100
+_OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
 def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
@@ -142,7 +148,7 @@ def _step_over_due_jobs(
             break
         if stored.passed < (rank := due_job_rank(action, job)) <= scan_length(action):
             stored.passed = rank
-            fired = overdue_runs.fire(context, keys.pack_id(job), due_ms, after_execution=action.newest_id)
+            fired = _fire_overdue(context, keys.pack_id(job), due_ms, after_execution=action.newest_id)
             changed += [job for execution in fired if _change(context, action, stored.status, execution)]
     else:
         stored.passed = max(stored.passed, command.passed_after)
@@ -150,6 +156,41 @@ def _step_over_due_jobs(
     jobs = list(dict.fromkeys(changed))
     audit.link_jobs(context, stored.record, jobs, audit.namespaces_of(context, jobs))
     return _end_step(context, stored, action)
+
+
+def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution: int) -> list[int]:
+    """Fires the job's occurrences that are due by `due_ms`, and returns the ids of their executions, newest first.
+
+    A bulk cancel of executions also covers occurrences that are due but have not fired. It fires them here, and then
+    cancels the resulting executions.
+
+    `after_execution` is the newest execution that existed when the bulk action began. Occurrences that were overdue
+    then may have been fired by a Fire command since, so the result also includes their executions.
+    """
+    fired_before = context.state.executions
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
+        return []
+    for _ in range(_OVERDUE_AT_ONCE):
+        if job_row[rows.JOB_STATE] != rows.JOB_WAITING:
+            break
+        if keys.due_ms_of(due_entry.key_of(context, job_key, job_row)) > min(due_ms, context.now_ms):
+            break
+        due_entry.remove(context, job_key, job_row)
+        fire_singly.fire_job(context, job_key)
+        (job_row,) = context.writer.get_all(context.tables.jobs, [job_key])
+    found, execution = [], rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+    for _ in range(2 * _OVERDUE_AT_ONCE):
+        execution_row = context.executions.get(keys.pack_id(execution)) if execution > after_execution else None
+        if execution_row is None:
+            break
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+        was_due = profile.due_ms(keys.unpack_id(job_key), tick_ms) <= due_ms
+        if execution > fired_before or (was_due and rows.cause_of(execution_row) in _OF_SCHEDULE):
+            found.append(execution)
+        execution = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+    return found
 
 
 def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, action: bulk_pb2.BulkAction) -> Done:

@@ -27,8 +27,8 @@ from raftsched.state.rules.due_index import due
 from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
-from raftsched.state.rules.firing import batch_policies, fire_singly
-from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.firing.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
@@ -173,7 +173,7 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     found, profiles, any_has_run = read_jobs(context, taken)
     for _, alike in found.by([profile.firing for profile in profiles]):
         profile = context.catalog.profile(alike.rows[0][_PROFILE])
-        jobs = alike if profile.fires_in_batches else batch_policies.select_batchable(context, alike, batch)
+        jobs = alike if profile.fires_in_batches else select_batchable(context, alike, batch)
         schedules = list(map(_schedule_of, jobs.rows if len(profiles) > 1 else jobs.rows[:1]))
         for is_one_off, same in jobs.by(list(map(rows.NO_SCHEDULE.__eq__, schedules))) if jobs else ():
             if not is_one_off:
@@ -387,7 +387,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
         writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
-        batch_policies.track_new_executions(context, batch)
+        track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
         # Sorting by id lets jobs with consecutive ids share a row of the due index again.

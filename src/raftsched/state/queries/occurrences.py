@@ -17,12 +17,16 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 from dataclasses import dataclass
+from heapq import merge
 from itertools import islice
 from typing import NamedTuple
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
+from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
+from raftsched.state.queries.search.executions import chain
+from raftsched.state.queries.search.steps import Found
 from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
@@ -226,6 +230,26 @@ class _OccurrenceScan:
         for time_ms in sorted(queued_ms(self._view, self._job_key), reverse=True):
             if self._start_ms <= time_ms < self._before_ms:
                 yield time_ms, _QUEUED, 0, b""
+
+
+def recent_runs(view: View, job: JobRecord, count: int) -> list[Found | rows.SkippedRow]:
+    """Returns the newest `count` executions and skipped ranges, which job lists show as a short history.
+
+    They are merged by time. An execution's time is when it fired.
+    """
+    # `chain` yields an item without a row for each gap that retention has left in the job's history. At worst a gap
+    # precedes each execution, so twice as many items are read.
+    links = islice(chain(view, job.id, job.row.last_execution), 2 * count)
+    executions: Iterator[Found | rows.SkippedRow] = ((execution, row) for execution, row, _ in links if row is not None)
+    skips = (rows.SkippedRow.unpack(value) for _, value in skips_before(view, keys.pack_id(job.id), keys.MAX_ID))
+    return list(islice(merge(skips, executions, key=_run_time_ms, reverse=True), count))
+
+
+def _run_time_ms(run: Found | rows.SkippedRow) -> int:
+    if isinstance(run, rows.SkippedRow):
+        return run.last_scheduled_for_ms
+    _, execution_row = run
+    return rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
 
 
 def skips_before(view: View, job_key: bytes, time_ms: int) -> Iterator[tuple[int, bytes]]:

@@ -1,20 +1,33 @@
-"""Lists queues with their statistics.
+"""Lists queues with their statistics, reads a queue's history, and counts its work that is not due yet.
 
 A queue exists if a job or limit names it, it is paused, or a worker serves it.
 """
 
 from collections.abc import Iterator
+from functools import cache
 from heapq import merge, nsmallest
 from itertools import groupby, takewhile
+from typing import NamedTuple
 
 from raftsched.state.queries.backlogs import QueueFigures
+from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
+from raftsched.state.queries.search.executions import newest_first
+from raftsched.state.queries.search.steps import take
 from raftsched.state.scheduler.queues import QueueStats
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.id_ranges import consecutive_keys
+from raftsched.store.queues import history_rows
+from raftsched.store.queues.history_rows import Figures
+from raftsched.v1 import execution_pb2
 
 # The most queue names that one page examines.
 MAX_EXAMINED = 10_000
+
+# The budget of one count of retries or future runs, in roughly microseconds. A count thus stops after about 40 ms.
+MAX_COUNT_WORK = 40_000
+_ROW_WORK = 3
 
 
 def list_queues(
@@ -46,3 +59,60 @@ def _interned(view: View, start: str) -> Iterator[str]:
             if key[keys.KIND] != keys.QUEUE:
                 return
             yield key[keys.AFTER_KIND].decode()
+
+
+def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
+    """Returns a queue's history: a time series of its statistics, in buckets of fixed length that are called steps.
+
+    The result is keyed by bucket start, oldest first. It omits buckets from before the history's first row.
+    """
+    table = view.tables.queue_history
+    if not (cursor := view.cursor(table)).first():
+        return {}
+    first_ms = history_rows.step_in(cursor.key())
+    return {
+        step_ms: Figures.unpack(view.get(table, history_rows.figures_key(step_ms, queue)))
+        for step_ms in history_rows.kept_steps(now_ms)
+        if step_ms >= first_ms
+    }
+
+
+class Count(NamedTuple):
+    """A count. If `is_partial`, the budget ran out, and the true number may be larger."""
+
+    number: int
+    is_partial: bool
+
+
+def count_retrying(view: View, queue: str) -> Count:
+    """Counts the executions that wait for the end of their backoff."""
+    wanted = execution_pb2.ExecutionFilter(queue=queue, states=[execution_pb2.EXECUTION_STATE_FAILED])
+    page = take(newest_first(view, wanted, view.state().executions), limit=MAX_COUNT_WORK // 4, max_cost=MAX_COUNT_WORK)
+    return Count(len(page.items), page.next is not None)
+
+
+def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
+    """Counts the queue's jobs whose next run is in the future."""
+    is_of_queue = cache(lambda profile: get_profile(view, profile).queue == queue)
+    number = work = 0
+    for key, value in _rows_ahead(view, now_ms):
+        if work >= MAX_COUNT_WORK:
+            return Count(number, is_partial=True)
+        work += _ROW_WORK
+        if value[rows.DUE_KIND] != rows.DUE_RETRY:
+            size = value[rows.DUE_COUNT] if len(value) > 1 else 1
+            job_rows = view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size))
+            known = is_of_queue.cache_info().currsize
+            number += sum(is_of_queue(job_row[rows.JOB_PROFILE]) for _, job_row in job_rows)
+            work += size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)
+    return Count(number, is_partial=False)
+
+
+def _rows_ahead(view: View, now_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    cursor = view.cursor(view.tables.due)
+    for shard in range(keys.SHARDS):
+        prefix = keys.due_shard(shard)
+        for key, value in cursor.iternext() if cursor.set_range(keys.due_until(shard, now_ms)) else ():
+            if not key.startswith(prefix):
+                break
+            yield key, value

@@ -8,7 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
-from raftsched.state.queries.queue_history import queue_history
+from raftsched.state.queries.queues import queue_history
 from raftsched.state.results import Done
 from raftsched.store.queues import history_rows
 from raftsched.store.queues.history_rows import STEP_MS, Figures, step_of
