@@ -9,12 +9,11 @@ commands, which the state machine tolerates. It runs on the core thread.
 """
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.dispatch.reclaim_loop import ReclaimLoop, ReclaimViews
-from raftsched.dispatch.shards import assign_shards, worth_moving
 from raftsched.dispatch.sweep_loop import SweepLoop, SweepViews
 from raftsched.dispatch.tick_loop import TickLoop, TickViews
 from raftsched.internal.v1 import command_pb2
@@ -166,3 +165,55 @@ class LeaderDuties:
 
     def _on_assigned(self, _result: Result) -> None:
         self._assigning = False
+
+
+def assign_shards(owners: Sequence[int], credits_by_node: Mapping[int, int]) -> tuple[int, ...]:
+    """Returns the new owner of each shard, in proportion to the nodes' worker credit, moving as few shards as possible.
+
+    A worker's *credit* is the number of executions that it asks for. The owner of a shard fires its due jobs, and its
+    workers get the first chance to lease them.
+
+    `owners` has the current owners, with 0 for none. `credits_by_node` has the workers' credit at every live node. A
+    node without workers gets no shard while another node has workers; if none has, all live nodes get equal parts.
+    Without a live node, the owners stay. A shard moves only if its owner is dead or has more than its quota.
+    """
+    if not credits_by_node:
+        return tuple(owners)
+    quota = _shard_quotas(len(owners), credits_by_node)
+    result = list(owners)
+    unowned: list[int] = []
+    left = dict(quota)
+    for shard, owner in enumerate(owners):
+        if left.get(owner, 0) > 0:
+            left[owner] -= 1
+        else:
+            unowned.append(shard)
+    takers = [node for node in sorted(left) for _ in range(left[node])]
+    for shard, node in zip(unowned, takers, strict=True):
+        result[shard] = node
+    return tuple(result)
+
+
+def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mapping[int, int]) -> bool:
+    """Whether the assignment `wanted` differs enough from `owners` to be proposed.
+
+    It does if an owner is dead or is to lose all its shards, or if at least an eighth of all shards would move. Credits
+    change constantly, and following every change would cost more than the better balance gains.
+    """
+    # An owner that is to lose all its shards is dead, draining or without workers, so its shards must move at once.
+    if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):
+        return True
+    moved = sum(1 for old, new in zip(owners, wanted, strict=True) if old != new)
+    return moved * 8 >= len(owners)
+
+
+def _shard_quotas(shards: int, credits_by_node: Mapping[int, int]) -> dict[int, int]:
+    """Returns the number of shards for each node, by the largest remainder method. Ties go to the lower node id."""
+    total = sum(credits_by_node.values())
+    weights = dict(credits_by_node) if total else dict.fromkeys(credits_by_node, 1)
+    total = total or len(weights)
+    quota = {node: shards * weight // total for node, weight in weights.items()}
+    by_remainder = sorted(weights, key=lambda node: (-(shards * weights[node] % total), node))
+    for node in by_remainder[: shards - sum(quota.values())]:
+        quota[node] += 1
+    return quota
