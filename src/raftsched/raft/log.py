@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import lmdb
 
@@ -16,7 +17,6 @@ from raftsched.model.errors import ImpossibleState, OtherFormat, StoreCorrupt
 from raftsched.raft import log_records as records
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import MIB
-from raftsched.raft.log_check import check_log
 from raftsched.raft.log_records import Change, Delete, LogEntry, LogState, Put
 from raftsched.raft.log_roots import check_roots
 from raftsched.raft.ports import Background
@@ -26,6 +26,9 @@ from raftsched.store.files.structure import check_end, check_structure
 
 # Selects the file format of LMDB 0.9, which LMDB's tools and older bindings can read.
 LMDB_MAJOR = 0
+
+# `RaftLog.check` reads this many entries per transaction. LMDB cannot reuse freed pages while a transaction is open.
+CHECK_SLICE_ENTRIES = 256
 
 
 class RaftLog:
@@ -274,9 +277,10 @@ class RaftLog:
         """Verifies every entry on disk, and returns their number. Raises StoreCorrupt for a corrupt entry.
 
         Any thread may call this while the log is open. `pause` is called regularly; it may sleep, or raise to abort.
+        A node's verification and `raftsched repair` use it.
         """
         try:
-            return check_log(self._env, self._entries_db, self._state_db, pause)
+            return _check_entries(self._env, self._entries_db, self._state_db, pause)
         except lmdb.Error as error:
             raise unusable(self._path, error) from error
         except StoreCorrupt as error:
@@ -483,3 +487,39 @@ class RaftLog:
         """Returns (command, index, term) for a slice of the entries. Position 0 is `first_index`."""
         entries = {index: self.entry(index) for index in range(self.first_index, self._last_index + 1)[positions]}
         return [(entry.command, index, entry.term) for index, entry in entries.items()]
+
+
+def _check_entries(
+    environment: lmdb.Environment, entries: Any, states: Any, pause: Callable[[], None] = lambda: None
+) -> int:
+    """Verifies the checksums of all entries on disk, and returns their number.
+
+    Raises StoreCorrupt at the first corrupt or missing entry. The scan may run on another thread while the core thread
+    keeps changing the log. `entries` and `states` are the log's two LMDB databases. `pause` is called between
+    transactions; it may sleep, or raise to abort the scan.
+    """
+    checked, index, last = 0, 0, 0
+    while True:
+        with environment.begin(buffers=True) as txn:
+            packed = txn.get(records.STATE_KEY, db=states)
+            state = LogState.unpack(bytes(packed)) if packed is not None else LogState()
+            with txn.cursor(entries) as cursor:
+                last = records.index_of(cursor.key()) if cursor.last() else state.base_index
+                # The log may have been compacted or truncated since the last transaction.
+                first = max(index, state.base_index + 1)
+                index = min(first + CHECK_SLICE_ENTRIES, last + 1)
+                checked += _check_slice(cursor, first, index)
+                if index > last:
+                    return checked
+        pause()
+
+
+def _check_slice(cursor: Any, first: int, end: int) -> int:
+    cursor.set_range(records.key(first))
+    for index in range(first, end):
+        found = cursor.key()
+        if found != records.key(index):
+            raise StoreCorrupt(f"log entry {index} is missing")
+        records.unpack_entry(index, cursor.value())
+        cursor.next()
+    return max(0, end - first)

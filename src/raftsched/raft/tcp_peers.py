@@ -17,11 +17,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, peer_address, split_address
 from raftsched.raft.peer_handshake import FIRST_BACKOFF_S, PeerDialer, PeerListener
-from raftsched.raft.peer_releases import describe_mismatch, release_of, with_release
 from raftsched.raft.ports import PeerNode, PeerTransport
 
 logger = logging.getLogger(__name__)
@@ -36,6 +36,8 @@ MAX_GUESTS = 16
 # The most distinct refusals that are logged as warnings, and the length to which untrusted text is cut in a refusal.
 MAX_LOGGED_REFUSALS = 100
 _MAX_SHOWN_CHARS = 100
+
+_RELEASE_NAME_MAX_LENGTH = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,7 +244,7 @@ class TcpPeers(PeerTransport):
     def set_release(self, release: Release) -> None:
         super().set_release(release)
         for inbound in list(self._inbound.values()):
-            if not release_of(inbound.hello).is_compatible_with(release):
+            if not _release_of(inbound.hello).is_compatible_with(release):
                 # The peer redials, and the refusal then gives it the reason.
                 self._close_inbound(inbound)
 
@@ -328,7 +330,7 @@ class TcpPeers(PeerTransport):
             membership_index=members.current_index,
             run=self._run,
         )
-        return with_release(hello, self.release)
+        return _with_release(hello, self.release)
 
     def _on_handshake_response(
         self, outbound: _Outbound, connection: PeerConnection, response: peer_pb2.PeerMessage
@@ -425,7 +427,7 @@ class TcpPeers(PeerTransport):
             self._close_inbound(older)
         inbound = _Inbound(PeerNode(hello.node), hello, connection, displaced_process, is_back)
         self._inbound[hello.node] = inbound
-        self.peer_releases[hello.node] = release_of(hello)
+        self.peer_releases[hello.node] = _release_of(hello)
         self.seen_membership_index = max(self.seen_membership_index, hello.membership_index)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._on_readable, inbound))
         self._sync_connections()
@@ -471,12 +473,12 @@ class TcpPeers(PeerTransport):
 
         A refused member's release is recorded, so that an alarm can name it.
         """
-        release = release_of(hello)
+        release = _release_of(hello)
         if release.is_compatible_with(self.release):
             return None
         if hello.node in self._members.addresses:
             self.peer_releases[hello.node] = release
-        return peer_pb2.Refusal(problem=describe_mismatch(hello.node, release, self.release))
+        return peer_pb2.Refusal(problem=_describe_mismatch(hello.node, release, self.release))
 
     def _is_duplicate_process(self, hello: peer_pb2.Hello) -> bool:
         """Whether two live processes share the peer's node id, and the one that sent `hello` must be refused.
@@ -538,3 +540,38 @@ class TcpPeers(PeerTransport):
         else:
             refusal.membership_index = self._members.applied_index
             self._refuse(inbound.connection, refusal)
+
+
+def _with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
+    """Writes this node's release into its Hello, and returns the Hello.
+
+    A release can run a range of levels: versions of the replicated behaviour (model/levels.py). A peer is admitted only
+    if the two nodes' ranges overlap.
+    """
+    # Release 0.1.0 reads only `version`, and admits a peer only if that is "0.1.0". So the field names the oldest
+    # release that can run this node's current level. At level 1 an old node admits this node. At a later level it
+    # refuses this node, and its log names the release to install.
+    hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
+    hello.release, hello.pins_level = release.name, release.pins_level
+    hello.lowest_level, hello.highest_level = release.lowest, release.highest
+    return hello
+
+
+def _release_of(hello: peer_pb2.Hello) -> Release:
+    """Returns the sender's release.
+
+    A Hello without a range of levels counts as level 1 if it is from release 0.1.0. Any other such Hello gets level 0,
+    which no release runs, so that its sender is refused.
+    """
+    if hello.highest_level:
+        return Release(
+            hello.release[:_RELEASE_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.pins_level
+        )
+    level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0
+    return Release(hello.version[:_RELEASE_NAME_MAX_LENGTH] or "of an unknown release", level, level)
+
+
+def _describe_mismatch(node_id: int, peer: Release, own: Release) -> str:
+    """Returns the error text for two nodes that share no level, which names the node to upgrade."""
+    older = f"node {node_id}" if peer.highest < own.lowest else "this node"
+    return f"node {node_id} runs raftsched {peer}, this one {own}: upgrade {older}"
