@@ -12,7 +12,7 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
@@ -26,7 +26,6 @@ from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
 from raftsched.store.files import disk_space
 from raftsched.store.files.durable import sync_directory
-from raftsched.store.files.row_copy import copy_rows
 from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.meta import meta_keys, meta_rows
@@ -54,6 +53,12 @@ _SYSTEM_ERRORS = (lmdb.Error, lmdb.DiskError, lmdb.MapFullError, lmdb.MemoryErro
 STAGED_NAME = "data.mdb.new"
 
 Table = lmdb._Database
+
+# The size of one transaction of `_copy_rows`. It bounds memory, and how long other threads wait for the GIL.
+_COPY_BATCH_ROWS = 2_000
+_COPY_BATCH_BYTES = 4 << 20
+
+_Row = tuple[bytes, bytes]
 
 
 @dataclass(frozen=True, slots=True)
@@ -384,7 +389,7 @@ class Store:
             max_dbs=len(TABLE_NAMES),
             lib_version=LMDB_MAJOR,
         ) as target:
-            copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
+            _copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path) -> None:
         """Replaces the whole store with a file from `copy_to`, which is moved into place.
@@ -516,3 +521,32 @@ def _check_copy(path: Path, map_size: int) -> None:
         raise unusable(path, error) from error
     finally:
         environment.close()
+
+
+def _copy_rows(tables: Mapping[str, Iterable[_Row]], target: lmdb.Environment) -> None:
+    """Writes the rows of each named table, in key order, into an empty environment, and syncs it. Raises lmdb.Error.
+
+    This is the fallback of `Store.copy_to`. It is slower than LMDB's compacting copy, but also works for a file with
+    leaked pages: pages that are neither in use nor listed as free.
+    """
+    for name, table_rows in tables.items():
+        table = target.open_db(name.encode())
+        for batch in _batches(table_rows):
+            with target.begin(write=True) as txn:
+                _, added = txn.cursor(table).putmulti(batch, append=True)
+            if added != len(batch):
+                raise lmdb.CorruptedError(f"the keys of the table {name} are out of order")
+    target.sync(True)
+
+
+def _batches(table_rows: Iterable[_Row]) -> Iterator[list[_Row]]:
+    batch: list[_Row] = []
+    size = 0
+    for key, value in table_rows:
+        batch.append((key, value))
+        size += len(value)
+        if len(batch) >= _COPY_BATCH_ROWS or size >= _COPY_BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
