@@ -5,8 +5,8 @@ the one thread that runs Raft and writes the state.
 
 * Settings: `config`, `http_settings`, `auth_settings`, `credentials/`.
 * The data directory: `identity`, `repair`, `restore`.
-* Health: `readiness`, `status_warnings`, `vitals`, `alerts/`. Reports between nodes: `reports`, `live_peers`.
-* Corruption: `divergence`, `verification`, `verify_timer`, `corruption_note`.
+* Health: `readiness`, `status_warnings`, `vitals`, `alerts/`. Reports between nodes: `reports`.
+* Corruption: `divergence`, `verification`, `corruption_note`.
 * Clocks: `cluster_clock` checks this machine's clock, and `clock_rewind` sets the replicated clock back.
 * Rolling upgrades: `upgrade`.
 * Full disks: `disk_watch` decides when new work is refused, and `disk_relief` frees and reserves space.

@@ -29,15 +29,12 @@ from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.environment import EngineEnvironment
-from raftsched.node.live_peers import LivePeers
-from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
-from raftsched.node.reports import ReportSchedule
+from raftsched.node.reports import LivePeers, PeerNotes, ReportSchedule
 from raftsched.node.status_warnings import warnings_of
 from raftsched.node.timings_loop import TimingsLoop
 from raftsched.node.upgrade import Upgrade
-from raftsched.node.verification import Verifications
-from raftsched.node.verify_timer import VerifyTimer
+from raftsched.node.verification import Verifications, VerifyTimer
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership

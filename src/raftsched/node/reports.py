@@ -1,10 +1,16 @@
-"""Decides when a node sends its status report (internal.v1.NodeReport) to each other member.
+"""Schedules the status reports (internal.v1.NodeReport) that a node sends, and tracks those that it receives.
 
 A report carries the node's applied index, digest, clock, disk space, and the number of executions that its workers can
 take. It is piggybacked on a Raft message where possible.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Set
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from raftsched.dispatch.cluster_view import PeerView
+from raftsched.internal.v1 import report_pb2
+from raftsched.raft.replica import Replica
 
 # The leader uses the reports to decide which nodes dispatch work, so those to and from the leader are frequent.
 # Followers only compare digests and clocks, which is not urgent.
@@ -17,6 +23,14 @@ WITHOUT_LEADER_EVERY_S = 0.1
 PIGGYBACK_WAIT_S = 0.5
 
 _AT_ONCE_S = float("-inf")
+
+# A peer that has not reported for this long loses its shards to the other nodes.
+LOSES_SHARDS_AFTER_S = 2.0
+# So does a peer whose state lags by more than this, because it would fire and lease late.
+BEHIND_AFTER_S = 5.0
+
+# A member is shown as silent after this long without a report, which is three of the longest intervals between reports.
+SILENT_AFTER_S = 3 * BETWEEN_FOLLOWERS_EVERY_S
 
 
 class ReportSchedule:
@@ -68,3 +82,93 @@ class ReportSchedule:
         if leader is None:
             return WITHOUT_LEADER_EVERY_S
         return WITH_LEADER_EVERY_S if leader in (member, self._node_id) else BETWEEN_FOLLOWERS_EVERY_S
+
+
+@dataclass(slots=True)
+class _Peer:
+    # The credit of the peer's workers (how many executions they have leased or would accept), and when the peer last
+    # reported it.
+    credit: int
+    reported_s: float
+    # The peer's lag is measured against a target, `expected_index`. When the peer reports that it has applied that
+    # index, `kept_up_s` becomes the current time, and this node's own applied index becomes the next target.
+    kept_up_s: float
+    expected_index: int
+
+
+class LivePeers:
+    """Decides from the peers' reports which of them are live enough to dispatch work.
+
+    The due jobs are split into shards, and the leader assigns each shard to one live node, which fires its jobs.
+    """
+
+    def __init__(self) -> None:
+        self._peers: dict[int, _Peer] = {}
+
+    def __contains__(self, node_id: int) -> bool:
+        return node_id in self._peers
+
+    def reported(self, node_id: int, *, credit: int, applied_index: int, own_index: int, now_s: float) -> None:
+        before = self._peers.get(node_id)
+        if before is None or applied_index >= before.expected_index:
+            self._peers[node_id] = _Peer(credit, now_s, now_s, own_index)
+        else:
+            self._peers[node_id] = _Peer(credit, now_s, before.kept_up_s, before.expected_index)
+
+    def sync_members(self, peers: Set[int]) -> None:
+        for gone in self._peers.keys() - peers:
+            del self._peers[gone]
+
+    def credits(self, now_s: float, keeps_up: Callable[[int, float], bool]) -> dict[int, int]:
+        """Returns the worker credit of each live peer.
+
+        A peer may be able to send reports but not receive anything, so `keeps_up(peer, since_s)` must confirm that it
+        has also responded to the leader's Raft messages since that time.
+        """
+        since_s = now_s - LOSES_SHARDS_AFTER_S
+        return {
+            node_id: peer.credit
+            for node_id, peer in self._peers.items()
+            if peer.reported_s > since_s and peer.kept_up_s > now_s - BEHIND_AFTER_S and keeps_up(node_id, since_s)
+        }
+
+
+class _Note(NamedTuple):
+    reported_s: float
+    http_url: str = ""
+    health: int = 0
+
+
+class PeerNotes:
+    """Keeps the details of each member's last report, such as its health, for the cluster's status.
+
+    Only the core thread uses it, and all times are monotonic.
+    """
+
+    def __init__(self, node_id: int, http_url: str, now_s: float) -> None:
+        self._node_id = node_id
+        self._notes = {node_id: _Note(float("inf"), http_url)}
+        # Stands in for a member that has never reported. Its silence is measured from this node's start.
+        self._never_reported = _Note(now_s)
+
+    def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
+        self._notes[node_id] = _Note(now_s, report.http_url, report.health)
+
+    def views(self, replica: Replica, now_s: float) -> tuple[PeerView, ...]:
+        """Returns the status of every member, including this node."""
+        connected = replica.connected_ids
+        matches = replica.match_indexes if replica.is_leader else {}
+        return tuple(
+            PeerView(
+                node_id=node_id,
+                address=member.address,
+                connected=node_id == self._node_id or node_id in connected,
+                match_index=matches.get(node_id, 0),
+                is_voter=member.is_voter,
+                http_url=note.http_url,
+                health=note.health,
+                is_silent=now_s - note.reported_s > SILENT_AFTER_S,
+            )
+            for node_id, member in replica.membership.members.items()
+            for note in [self._notes.get(node_id, self._never_reported)]
+        )
