@@ -4,14 +4,13 @@ The JSON Schema that `raftsched apply --schema` prints is derived from the same 
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from datetime import date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.apply.defaults import SCHEDULES, applicable, has_expression
-from raftsched.cli.apply.outline import KeyPath
+from raftsched.cli.apply.outline import KeyPath, path_of
 from raftsched.cli.apply.raw_values import SharedMapping
 from raftsched.cli.apply.value_types import (
     ANY_JSON,
@@ -32,16 +31,26 @@ from raftsched.cli.apply.value_types import (
     whole_number,
 )
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, Field
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.periods import order_of, read_days, read_window
 from raftsched.cli.parsing.times import is_relative
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.cli.schedules.options import parse_calendar_use, parse_time_or_delay
 from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
 from raftsched.model import limits
+from raftsched.model.job_settings import SETTINGS, JobKind
 
 TIMES = ("run_at", "start", "end")
 _ZONE = TEXT.then(parse_zone)
 _TEXTS = list_of(TEXT)
+
+_SCHEDULES = ("cron", "every", "run_at", "delay", "depends_on")
+# The settings that only some kinds of schedule can have.
+_CRON_ONLY = ("more_crons", "exclude", "calendars", "gap", "fold")
+_RECURRING_ONLY = ("start", "end")
+_NOT_FOR = {kind: [setting.name for setting in SETTINGS if kind in setting.not_for] for kind in JobKind}
+# These settings restrict when a job runs. Dropping one deserves a warning, since the job may then run unexpectedly.
+_RESTRICTING = ("exclude", "calendars", "start", "end")
 
 
 def _setting(field: Field) -> ValueType:
@@ -120,7 +129,7 @@ def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = F
     zone = given.pop("time_zone", None)
     times = {key: _time(given[key], zone, (*key_path, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
-    if zone is not None and has_expression(given):
+    if zone is not None and _has_expression(given):
         given["time_zone"] = zone.key
     elif zone is not None and not times:
         warn_at((*key_path, "time_zone"))("has no effect without a cron expression, or a time to read in it")
@@ -139,13 +148,46 @@ def _scheduled(value_type: ValueType, value: Any, key_path: KeyPath) -> dict[str
     """
     given: dict[str, Any] = value_type.convert(value, key_path)
     if isinstance(value, SharedMapping):
-        given = applicable(given, value.inherited, key_path)
-        if "time_zone" in value.inherited and not has_expression(given) and given.keys().isdisjoint(TIMES):
+        given = _applicable_settings(given, value.inherited, key_path)
+        if "time_zone" in value.inherited and not _has_expression(given) and given.keys().isdisjoint(TIMES):
             del given["time_zone"]
     # A job whose schedule was forgotten would otherwise run at once.
-    if all(given.get(key, []) == [] for key in SCHEDULES):
+    if all(given.get(key, []) == [] for key in _SCHEDULES):
         raise ValueError('needs cron, every, run_at or delay, or depends_on in a workflow; run_at "now" runs it once')
     return given
+
+
+def _has_expression(job: dict[str, Any]) -> bool:
+    """Whether the job has a cron expression, other than one for an interval such as "@every 5m"."""
+    return "cron" in job and not job["cron"][0].lstrip().lower().startswith(("@every", "rate"))
+
+
+def _applicable_settings(given: dict[str, Any], inherited: Collection[str], key_path: KeyPath) -> dict[str, Any]:
+    """Returns the settings in `given`, minus the `inherited` ones that the job's kind of schedule cannot have.
+
+    This lets one YAML block of defaults serve every kind of job. A setting is inherited if the YAML merge key `<<`
+    brought it in. For example, a one-off job ignores an inherited `calendars`. A setting that is written in the job
+    itself is kept, so that the cluster rejects it if it does not apply.
+
+    A schedule that is written in the job itself replaces an inherited schedule. `key_path` is the job's place in the
+    file, for warnings.
+    """
+    if any(given.get(key, []) != [] and key not in inherited for key in _SCHEDULES):
+        given = {key: value for key, value in given.items() if key not in _SCHEDULES or key not in inherited}
+    if given.get("depends_on"):
+        inapplicable = [*_CRON_ONLY, *_RECURRING_ONLY, *_NOT_FOR[JobKind.DEPENDENT]]
+    elif _has_expression(given):
+        inapplicable = ["rule"]
+    elif "every" in given:
+        inapplicable = ["rule", *_CRON_ONLY]
+    else:
+        inapplicable = ["rule", *_CRON_ONLY, *_RECURRING_ONLY, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
+    dropped = [key for key in inapplicable if key in inherited]
+    # A dependent step needs no warning. It runs only after the workflow's root steps, and they keep the restricting
+    # settings that they inherit.
+    if not given.get("depends_on") and (missed := [key for key in dropped if key in _RESTRICTING and given[key]]):
+        warn(f"{path_of(key_path)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
+    return {key: value for key, value in given.items() if key not in dropped}
 
 
 def _job(value: Any, key_path: KeyPath) -> JobSpec:

@@ -2,8 +2,11 @@
 
 `backup` streams a running node's state to a file or pipe, and verifies it. `restore` works offline: it turns a backup
 into the data directory of one node of a new cluster.
+
+For both commands, the backup may be a named pipe or a standard stream.
 """
 
+import io
 import os
 import sys
 import tempfile
@@ -11,12 +14,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import NamedTuple
+from typing import IO, Any, Literal, NamedTuple
 
 import click
 import grpc
 
-from raftsched.cli.cluster.backup_pipes import is_pipe, opened_pipe, tee
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_response, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
@@ -36,6 +38,8 @@ from raftsched.store.files.durable import make_directory, sync_directory
 from raftsched.v1 import cluster_pb2
 
 _PATH = HomePath(path_type=Path)
+
+_STANDARD_STREAM = Path("-")
 
 
 @click.command("backup", epilog=EXIT_CODES_HELP)
@@ -62,7 +66,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
       raftsched cluster backup - | gzip > raftsched.backup.gz
     """
     try:
-        is_piped = is_pipe(file)
+        is_piped = _is_pipe(file)
         if not is_piped and file.exists():
             raise click.UsageError(f"{file} exists already")
         if not file.parent.is_dir():
@@ -143,7 +147,7 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
     def ask(address: str) -> tuple[str, BackupHeader]:
         try:
             with source.pieces(address) as pieces:
-                return address, read_backup_from(tee(pieces, send), file)
+                return address, read_backup_from(_tee(pieces, send), file)
         except CallFailed as error:
             if has_sent:
                 raise Failure(
@@ -151,7 +155,7 @@ def _to_pipe(source: _Source, addresses: Sequence[str], file: Path) -> tuple[str
                 ) from error
             raise
 
-    with opened_pipe(file, "wb") as pipe:
+    with _opened_pipe(file, "wb") as pipe:
         return first_response(addresses, ask)
 
 
@@ -233,7 +237,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
     as_json = chosen_connection(as_json=as_json).as_json
 
     def read(take: Callable[[bytes], object]) -> BackupHeader:
-        with opened_pipe(file, "rb") as opened:
+        with _opened_pipe(file, "rb") as opened:
             found = read_backup_from(opened, file, take)
         if found.cluster_id == cluster_id:
             raise Failure(
@@ -248,7 +252,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
     with exit_on_failure(as_json=as_json):
         try:
-            if not is_pipe(file):
+            if not _is_pipe(file):
                 # Verify a regular file first, so that a bad backup creates no directory. A pipe can be read only once.
                 read(lambda _data: None)
             _refuse_if_used(data_dir)
@@ -292,3 +296,43 @@ def _print(header: BackupHeader, facts: list[tuple[str, object]]) -> None:
             ("size", f"{header.size} bytes"),
         ]
     )
+
+
+def _is_pipe(file: Path) -> bool:
+    return file == _STANDARD_STREAM or file.is_fifo()
+
+
+@contextmanager
+def _opened_pipe(file: Path, mode: Literal["rb", "wb"]) -> Iterator[IO[bytes]]:
+    """Opens the path, or a standard stream for "-". Raises UsageError for a terminal, and OSError."""
+    if file != _STANDARD_STREAM:
+        with file.open(mode) as opened:
+            yield opened
+        return
+    stream = sys.stdin if mode == "rb" else sys.stdout
+    if stream.isatty():
+        raise click.UsageError("a terminal would garble the backup: use a pipe, and leave out the -t of exec or run")
+    yield stream.buffer
+    stream.buffer.flush()
+
+
+def _tee(pieces: Iterator[bytes], send: Callable[[bytes], None]) -> IO[bytes]:
+    """Wraps `pieces` in a readable file that also passes each piece to `send` as it is read, like _tee(1)."""
+    return io.BufferedReader(_TeeReader(pieces, send))
+
+
+class _TeeReader(io.RawIOBase):
+    def __init__(self, pieces: Iterator[bytes], send: Callable[[bytes], None]) -> None:
+        self._pieces, self._send = filter(None, pieces), send
+        self._piece = io.BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if count := self._piece.readinto(buffer):
+            return count
+        piece = next(self._pieces, b"")
+        self._send(piece)
+        self._piece = io.BytesIO(piece)
+        return self._piece.readinto(buffer)

@@ -15,13 +15,13 @@ from raftsched.cli.parsing.input_warnings import exposed_secret
 from raftsched.cli.parsing.values import DURATION, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.bounded_exit import bounded_exit
-from raftsched.cli.worker.log_setup import add_worker_logging
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.worker.shell_process import own_account
 from raftsched.client import Worker, enable_tracing
-from raftsched.client.worker.logs import use_line_buffering
+from raftsched.client.worker.logs import all_loggers, use_line_buffering
 from raftsched.client.worker.signals import surviving_sighup
+from raftsched.node.logs import event_formatter
 
 # Each shell command is a process, so the default concurrency is much lower than for coroutines.
 _SHELL_CONCURRENCY = 10
@@ -155,7 +155,7 @@ def worker(
         app.concurrency = concurrency or app.concurrency
         app.name = name or app.name
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
-        add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+        _add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
         _warn_about_secrets(url or "", headers)
         if log_format != "json":
             served = ", ".join(app.handler_names) or "any handler"
@@ -250,3 +250,35 @@ def _warn(app: Worker) -> None:
         ),
         err=True,
     )
+
+
+def _add_worker_logging(log_format: str | None, level: str | None, worker: str) -> None:
+    """Makes sure that log records reach the console, without adding a second console handler.
+
+    Any logging configuration that the application has made is respected. `log_format` and `level` are None unless the
+    user gave the options.
+    """
+    root = logging.root
+    consoles = [handler for handler in root.handlers if getattr(handler, "stream", None) in (sys.stderr, sys.stdout)]
+    if not consoles:
+        consoles = [logging.StreamHandler(sys.stderr)]
+        root.addHandler(consoles[0])
+    for handler in consoles:
+        if log_format is not None or not _has_own_format(handler):
+            handler.setFormatter(event_formatter("json" if log_format == "json" else "text", worker=worker))
+    if level is not None:
+        root.setLevel(level.upper())
+    # By default, `logging.config.dictConfig` disables all existing loggers. raftsched's loggers exist before the
+    # application is imported, so they are enabled again here.
+    for logger in all_loggers():
+        if logger.name.partition(".")[0] == "raftsched":
+            logger.disabled = False
+
+
+def _has_own_format(handler: logging.Handler) -> bool:
+    """Whether the application chose the handler's format.
+
+    The default format of `logging.basicConfig()` does not count, since even a call of `logging.info` installs it.
+    """
+    formatter = handler.formatter
+    return formatter is not None and (type(formatter), formatter._fmt) != (logging.Formatter, logging.BASIC_FORMAT)
