@@ -1,13 +1,14 @@
 """The ack buffer: batches a worker's results, sends them to the cluster, and resends them until they are confirmed.
 
 Successes travel in Ack messages, and failures and snoozes in Fail messages. A node responds with Confirm once a quorum
-has stored the message. The *send window* (send_window.py) limits the bytes that are sent but not yet confirmed. The
+has stored the message. The *send window* (`SendWindow`) limits the bytes that are sent but not yet confirmed. The
 buffer is in memory only: if the worker's session with the cluster ends before a result is confirmed, that execution
 runs again.
 """
 
 import asyncio
 import logging
+import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable
@@ -19,7 +20,6 @@ from typing import Protocol
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import LeasedBlock
-from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger("raftsched.client.worker.outbox")
@@ -46,6 +46,10 @@ _CONFIRM_TIMEOUT_S = 6.0
 _MAX_CONFIRM_TIMEOUT_S = 30.0
 _RETRY_AFTER_S = 0.2
 _LOGGED_IDS = 20
+
+MIN_WINDOW_BYTES = 32 * 1024
+# A confirmation is late if it takes this fraction of the heartbeat interval longer than the fastest one.
+_DELAY_FRACTION = 0.2
 
 
 class Route(Protocol):
@@ -87,6 +91,52 @@ class ResultCounts:
     snoozed: int = 0
     confirmed: int = 0
     stale: int = 0
+
+
+class SendWindow:
+    """Congestion control: limits the result bytes in flight, so that heartbeats are not delayed.
+
+    A result is in flight until a node confirms that the cluster has stored it. Heartbeats use the same streams, and
+    cannot overtake data in socket and proxy buffers. The window therefore starts small. It doubles per round trip of
+    prompt confirmations, which arrive about as fast as the fastest one so far, and halves per round trip of late ones.
+
+    Only `AckBuffer` uses it, on the event loop. Every `sent` is followed by one `confirmed` or `lost` of the same size.
+
+    Invariant: `MIN_WINDOW_BYTES <= size_bytes <= largest_bytes`. The bytes in flight may exceed `size_bytes`, because
+    the window can shrink and the last message may have any size.
+    """
+
+    def __init__(self, *, largest_bytes: int, heartbeat_interval_s: float) -> None:
+        # The size of the window, and the total size of the messages that are sent but neither confirmed nor lost.
+        self.size_bytes = MIN_WINDOW_BYTES
+        self._in_flight_bytes = 0
+        self._largest_bytes = largest_bytes
+        self._delay_s = heartbeat_interval_s * _DELAY_FRACTION
+        # The shortest round trip so far.
+        self._fastest_s = math.inf
+
+    @property
+    def free_bytes(self) -> int:
+        """The unused part of the window. While it is above 0, one more message of any size may be sent."""
+        return max(0, self.size_bytes - self._in_flight_bytes)
+
+    def sent(self, size_bytes: int) -> None:
+        self._in_flight_bytes += size_bytes
+
+    def confirmed(self, size_bytes: int, after_s: float) -> None:
+        """Records a confirmation that arrived `after_s` after its message was sent, and adjusts the window."""
+        self._fastest_s = min(self._fastest_s, after_s)
+        if after_s > self._fastest_s + self._delay_s:
+            self.size_bytes = max(self.size_bytes - size_bytes // 2, MIN_WINDOW_BYTES)
+        elif 2 * self._in_flight_bytes >= self.size_bytes:
+            # The window grows only if it was at least half full. Otherwise the round trip says nothing about bandwidth.
+            self.size_bytes = min(self.size_bytes + min(size_bytes, self.size_bytes), self._largest_bytes)
+        self._in_flight_bytes -= size_bytes
+
+    def lost(self, size_bytes: int) -> None:
+        """Records a message that will not be confirmed. The window resets, because congestion may be the cause."""
+        self._in_flight_bytes -= size_bytes
+        self.size_bytes = MIN_WINDOW_BYTES
 
 
 class AckBuffer:

@@ -18,7 +18,6 @@ from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import LeasedBlock, LeaseTable, release_messages
 from raftsched.client.worker.pool_listener import Running
 from raftsched.client.worker.runners import RunnerPool
-from raftsched.client.worker.suspend import SuspendMeter
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
@@ -45,6 +44,12 @@ _STOP_REASONS = {
     worker_pb2.CANCEL_REASON_LEASE_LOST: StopReason.LEASE_LOST,
     worker_pb2.CANCEL_REASON_REPLACED: StopReason.REPLACED,
 }
+
+# A clock that keeps running during a suspend; see clock_gettime(2). macOS has no CLOCK_BOOTTIME, but its
+# CLOCK_MONOTONIC includes suspends, unlike `time.monotonic` there.
+_CLOCK_WITH_SUSPEND = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+# Smaller differences are noise from reading two clocks one after the other.
+_MIN_SUSPEND_S = 0.01
 
 
 class Session:
@@ -102,7 +107,7 @@ class Session:
         # The stream is None if the message is unsent. Release has no response, but an acknowledgement of a later
         # heartbeat on the same stream proves that it arrived.
         self._unconfirmed_releases: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
-        self._suspend_meter = SuspendMeter()
+        self._suspend_meter = _SuspendMeter()
         self._leases = LeaseTable()
         self.ack_buffer = AckBuffer(
             choose_route=choose_route,
@@ -328,3 +333,30 @@ class Session:
     def _stop_everything(self) -> None:
         for block, indexes in (*self._pool.drop_unstarted(), *self._pool.stop_all(StopReason.LEASE_LOST)):
             self._leases.resolve(block, len(indexes))
+
+
+def _total_suspended_s() -> float:
+    # A delay between the two reads makes the difference smaller with this order, so it cannot be mistaken for a
+    # suspend.
+    return time.clock_gettime(_CLOCK_WITH_SUSPEND) - time.monotonic()
+
+
+class _SuspendMeter:
+    """Measures how long the machine was suspended, for example while a laptop slept, and reports each suspend once.
+
+    The monotonic clock stops during a suspend, but leases keep expiring on the cluster. `Session` therefore deducts the
+    measured time from the time that its leases have left.
+    """
+
+    def __init__(self) -> None:
+        # The total suspended time that is already accounted for. A delay between the two clocks' reads would make this
+        # baseline too small, and later look like a suspend, so the larger of two measurements is used.
+        self._reported_s = max(_total_suspended_s(), _total_suspended_s())
+
+    def suspended_s(self) -> float:
+        """Returns the seconds for which the machine was suspended since the last call."""
+        suspended_s = _total_suspended_s() - self._reported_s
+        if suspended_s < _MIN_SUSPEND_S:
+            return 0.0
+        self._reported_s += suspended_s
+        return suspended_s

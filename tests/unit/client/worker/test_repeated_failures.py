@@ -8,8 +8,8 @@ import pytest
 
 from raftsched.client import Context, Worker
 from raftsched.client.messages.failure_reports import describe
-from raftsched.client.worker import log_limiter, runners
-from raftsched.client.worker.log_limiter import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter
+from raftsched.client.worker import logs, runners
+from raftsched.client.worker.logs import MAX_KINDS, MAX_PER_KIND, MAX_REPEATS, OTHERS, LogRateLimiter
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
@@ -17,7 +17,7 @@ from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 async def test_the_log_summarizes_repeats_and_still_shows_a_different_error(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, level: int, in_full: int
 ) -> None:
-    monkeypatch.setattr(log_limiter, "PERIOD_S", 3_600)
+    monkeypatch.setattr(logs, "PERIOD_S", 3_600)
     caplog.set_level(level, runners.logger.name)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
