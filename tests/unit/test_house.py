@@ -367,7 +367,9 @@ def test_every_todo_names_its_gap() -> None:
     assert not found, "\n".join(found)
 
 
-@pytest.mark.skipif(shutil.which("git") is None or not (ROOT / ".git").exists(), reason="not a git checkout")
+@pytest.mark.skipif(
+    shutil.which("git") is None or not (ROOT / ".git").exists(), reason="git or its checkout is missing"
+)
 def test_the_top_level_holds_only_what_a_newcomer_expects() -> None:
     listed = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert {line.split("/")[0] for line in listed.splitlines()} <= TOP_LEVEL

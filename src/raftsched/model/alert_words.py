@@ -32,7 +32,7 @@ _JOB_ALERT_TEXTS: dict[int, tuple[str, str]] = {
 _END_REASONS: dict[int, str] = {
     alert_pb2.ALERT_END_JOB_SUCCEEDED: "A later run has succeeded, but dead letters still wait.",
     alert_pb2.ALERT_END_JOB_ENDED: "The alert ends because the job was cancelled, deleted or replaced.",
-    alert_pb2.ALERT_END_UNWATCHED: "The alert ends because its rule changed or no longer matches the job.",
+    alert_pb2.ALERT_END_UNWATCHED: "The alert ends because its rule was changed or deleted, or no longer matches.",
 }
 _FREE_DISK_SPACE = "Free disk space on all nodes, or delete jobs that are no longer needed."
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {

@@ -81,7 +81,7 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--new-cluster/--no-new-cluster",
     default=None,
-    help="What a node with an empty data directory does. By default, it bootstraps a new cluster unless a member of an "
+    help="By default, a node with an empty data directory bootstraps a new cluster unless a member of an "
     "existing cluster connects to it. A node without peers first waits 5s for such a connection, because it may be a "
     "member that has lost its disk. --new-cluster skips that wait. --no-new-cluster never bootstraps, and only joins "
     "an existing cluster.",

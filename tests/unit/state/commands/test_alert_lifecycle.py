@@ -123,7 +123,7 @@ def test_an_alert_that_ends_without_a_recovery_gives_the_reason(node: Node, sess
     node.do(cancel_command(1))
     assert "cancelled" in last_message(node)
     node.do(alerting_pb2.DeleteAlertRule(namespace="default", name="r"))
-    assert "no longer watches" in last_message(node)
+    assert "its rule was changed or deleted" in last_message(node)
 
 
 def test_a_summary_stays_open_for_the_dead_letters_that_it_covers(
