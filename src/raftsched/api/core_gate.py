@@ -168,7 +168,8 @@ class CoreGate:
         try:
             await self.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
         except RaftschedError as error:
-            # Without a linearizable read, a retry cannot be distinguished from a new request.
+            # The linearizable read has failed, so a retry cannot be distinguished from a new request. Every command
+            # that adds work therefore fails with the read's error.
             return [error if adds else None for adds in adding]
         with self._core.store.read() as view:
             return [

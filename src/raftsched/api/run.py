@@ -261,6 +261,7 @@ def _is_missing_in_dns(host: str) -> bool:
     except socket.gaierror:
         return True
     except UnicodeError:
-        # The text is not a valid host name, so waiting would not help.
+        # `host` is not a valid host name. It does not count as missing, because the caller would then wait in vain for
+        # it to appear in DNS.
         return False
     return False

@@ -272,7 +272,8 @@ class Context:
             value, end = _scan_json(text := payload.decode())
         except ValueError:
             return json.loads(payload)
-        # `json.loads` takes twice as long, so it is only the fallback for other encodings and surrounding whitespace.
+        # The fast decoder `_scan_json` handles only UTF-8 without surrounding whitespace. Any other payload goes to
+        # `json.loads`, which takes twice as long.
         return value if end == len(text) else json.loads(payload)
 
     @property

@@ -27,7 +27,8 @@ def warn_about_retry_zeros(retry: object, depth: int) -> None:
     if not isinstance(retry, Mapping) or not (zeros := [name for name in _MEANING_OF_ZERO if retry.get(name) == 0]):
         return
     level = depth + 1
-    # `dataclasses.replace` constructs a policy on behalf of its caller.
+    # `dataclasses.replace` constructs a policy on behalf of its caller, so its stack frames are skipped, and the
+    # warning points to that caller.
     while (package := _package_at(level)) == "dataclasses":
         level += 1
     # A caller in asyncio is SyncClient's task for this call. SyncClient has already warned, in the application's

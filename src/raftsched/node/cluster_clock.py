@@ -155,8 +155,9 @@ class ClusterClock:
         with self._lock:
             expected = self._expected_ms(self._clock.monotonic()) - self._clock.wall_ms()
         nearest: float = min(offsets, key=lambda one: abs(one - expected))
-        # Possibly no clock is near the expected time, for example when stale reports arrive after this process was
-        # suspended. The expected time itself is then used.
+        # The clocks give no clear median, so the one nearest to the expected time (the last believed time, advanced by
+        # the monotonic clock) is used. If none is within the bound of it, for example when stale reports arrive after
+        # this process was suspended, the expected time itself is used.
         return round(nearest if abs(nearest - expected) <= self._bound_ms else expected)
 
     def reported(self, peer: int, wall_ms: int) -> None:
@@ -186,7 +187,9 @@ class ClusterClock:
         with self._lock:
             self._is_checked = True
             self._is_trusted = is_trusted
-            # This also adopts a jump that the peers have confirmed, which `wall_ms` alone would never do.
+            # The believed time is reset to this machine's clock, corrected by the offset if that clock is not trusted.
+            # If the clock has jumped and the peers agree with it, this is where the jump is adopted: `wall_ms` ignores
+            # jumps.
             self._believed_ms = self._clock.wall_ms() + (0.0 if is_trusted else float(offset_ms))
             self._believed_at_s = self._clock.monotonic()
 
@@ -194,7 +197,8 @@ class ClusterClock:
         """Logs why this node does not lead, once the clocks have disagreed for longer than REPORT_LIFE_S."""
         ahead_ms = {peer: round(offset) for peer, offset in sorted(self.peer_offsets_ms().items())}
         if 1 + len(ahead_ms) <= self._members // 2:
-            # Too few nodes are running to elect a leader anyway.
+            # This node and the peers with recent clock reports are no majority. They could not elect a leader even if
+            # their clocks agreed, so nothing is logged.
             self._log_undecided_s = None
         elif self._log_undecided_s is None:
             self._log_undecided_s = now_s + REPORT_LIFE_S

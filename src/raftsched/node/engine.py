@@ -318,8 +318,9 @@ class Engine:
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:
-            # Nobody waits for this result. It is undone only if this process proposed the command. A lease taken by an
-            # earlier process of this node may have reached a worker, and that worker's heartbeats show whether it did.
+            # If no caller waits for a result, the lease or session that it created is released, but only if this
+            # process proposed the command. A lease taken by an earlier process of this node may have reached a worker,
+            # and that worker's heartbeats show whether it did.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
                 self._undo_orphan(result)
         if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
@@ -361,7 +362,8 @@ class Engine:
 
     def _detect_snapshot(self) -> None:
         if self.machine.applied_index > self._watched_index:
-            # A snapshot brought the state to this index, so the earlier digests do not describe it.
+            # The applied index has advanced although no entry was applied, so a snapshot was installed. The digests
+            # that were recorded for comparison with the peers do not describe the new state.
             self._watched_index = self.machine.applied_index
             self._divergence.restarted_from_snapshot()
 
@@ -417,7 +419,8 @@ class Engine:
         self._verifications.poll()
         verified = self._verifications.report()
         if verified != self._verified:
-            # The other nodes are waiting for this hash, to compare it with theirs.
+            # This node has a new hash of its state from a verification. It reports the hash at once, because the other
+            # nodes are waiting to compare it with theirs.
             self._verified = verified
             self._reports.report_at_once()
         if problem := self._verifications.problem or self.store.corruption:

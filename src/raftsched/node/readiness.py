@@ -103,7 +103,8 @@ class Readiness:
         has_new_commits = commit_index > self._read_commit and now_s >= self._read_at_s
         if self._is_reading or not (self._probes_needed or has_new_commits) or not replica.has_quorum:
             return False
-        # If too many reads are waiting, the health stays unchanged, and the next step tries again.
+        # The probe is a linearizable read. If it is refused because too many reads are waiting, the node's health stays
+        # unchanged, and the next step tries again.
         with suppress(TooManyRequests):
             replica.read_barrier(self._on_read)
             self._is_reading, self._read_commit, self._read_at_s = True, commit_index, now_s + READ_EVERY_S

@@ -93,8 +93,8 @@ def _problem(read: Callable[[Path], None], directory: Path) -> str:
         return error.message
     finally:
         if not had_lock:
-            # A lock file that root created here, as after a restore, would keep the node's own user from opening the
-            # database.
+            # Reading the database may have created LMDB's lock file, which is absent after a restore, for example. If
+            # this command runs as root, that file would keep the node's own user from opening the database.
             lock.unlink(missing_ok=True)
     return ""
 

@@ -93,7 +93,8 @@ class ChangeRequests:
         for pending in self._pending:
             if pending.index == 0 and (pending.sent_to != leader or pending.resend_at_s <= now_s):
                 pending.sent_to, pending.resend_at_s = leader, now_s + self._resend_after_s
-                # The earlier LeaderNotReady no longer describes the outcome, because this send may succeed.
+                # If the leader refused the previous send with LeaderNotReady, that error is forgotten. This send may
+                # succeed, so a caller that times out must not get the earlier refusal.
                 pending.not_ready_error = None
                 pending.request.id = next(self._request_numbers)
                 pending.numbers.append(pending.request.id)

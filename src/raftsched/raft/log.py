@@ -235,8 +235,8 @@ class RaftLog:
         last = self._last_index if last is None else min(last, self._last_index)
         if first <= self._state.base_index:
             raise ImpossibleState(f"log entry {first} was compacted away; the log starts at {self.first_index}")
-        # The sizes are taken from the entries and not from `_sizes`, because one lookup in the middle of a long deque
-        # takes as long as handling a thousand entries.
+        # The bytes that count towards `max_bytes` are measured on the entries themselves. `_sizes` has them too, but
+        # one lookup in the middle of that long deque takes as long as handling a thousand entries.
         found = [] if first >= self._cache_first else self._read(first, min(last + 1, self._cache_first), max_bytes)
         size, index = sum(len(entry.command) for entry in found), first + len(found)
         while self._cache_first <= index <= last:

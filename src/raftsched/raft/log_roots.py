@@ -51,8 +51,8 @@ def _complete_failed_commit(pages: Pages) -> bool:
     commit = _recorded_commit(pages, older)
     if not commit == older.commit + ROOT_PAGES == newer.commit + 1:
         return False
-    # The last used page may lie beyond the end of the file, because pages that are listed as free may never have been
-    # written.
+    # The repaired root also needs the number of the commit's last used page. That page may lie beyond the end of the
+    # file, because pages that the commit lists as free may never have been written.
     last_free = max((max(free, default=0) for _, free in pages.free_pages(older)), default=0)
     pages.renumber(older, last_page=max(pages.count - 1, last_free), commit=commit)
     return True

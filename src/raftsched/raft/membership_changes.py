@@ -74,8 +74,8 @@ class MembershipChanges:
             self._promote_learner()
         if not self.requests:
             return
-        # Finished requests are removed first, or a new leader would be sent the transfer request that made it the
-        # leader.
+        # Finished requests are removed before any are sent. Otherwise a new leader would be sent the very request for a
+        # leadership transfer that made it the leader.
         self.finish(now_s)
         leader = self._consensus.leader_id or 0
         if self._consensus.is_leader:

@@ -143,7 +143,8 @@ class ReadBarriers:
             read.done(max(read_index, index))
 
     def expire(self, now_s: float) -> None:
-        # All reads have the same timeout, so listing the later stages first fails the oldest reads first.
+        # Expired reads should fail oldest first. A read that has progressed further is older, so the list starts with
+        # the reads that only wait for entries to be applied, and ends with the new ones.
         waiting = [*(read for _, read in self._applying)]
         waiting += self._in_round[2] if self._in_round else []
         waiting += chain(*self._requested.values())

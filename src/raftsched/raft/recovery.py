@@ -93,9 +93,9 @@ class Recovery:
         if log.joined:
             return True
         if self.waits_for:
-            # The margin is for leaders of older releases, which promote a learner that has acknowledged entries this
-            # close to the end. Once a voter, this node could be needed to commit the barrier, which it may not
-            # acknowledge.
+            # The node does not acknowledge entries within CAUGHT_UP_ENTRIES of the commit index, because a leader of an
+            # older release promotes a learner that has acknowledged that much. Once a voter, this node could be needed
+            # to commit its own barrier entry, which it may not acknowledge.
             is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
             # The node notices its barrier only by applying that entry. So the barrier is sent only once the node is
             # close, when it can no longer arrive inside a snapshot. While the node stays close, it sends further

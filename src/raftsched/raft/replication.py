@@ -109,15 +109,17 @@ class Replication:
         if append.entries:
             progress.on_entries_sent(self._next[peer] - 1, sum(len(entry.command) for entry in append.entries))
             if progress.mode is Mode.PROBE:
-                # The next index is restored, so that heartbeats probe the same index until a reply arrives.
+                # Building the message has advanced the peer's next index past these entries. It is set back, so that
+                # heartbeats probe the same index until a reply arrives.
                 self._next[peer] = first
 
     def forget_in_flight(self, peer: int) -> None:
         """Returns to probing after a connect or disconnect, because messages in flight may have been lost."""
         if (progress := self.progress.get(peer)) is not None:
             progress.become_probe()
-            # A peer that has never replied has match index 0, but may lack only a few entries. Restarting at index 1
-            # would send it a needless snapshot.
+            # Probing normally restarts just after the match index. A peer that has never replied has match index 0, but
+            # may lack only a few entries. Restarting at index 1 would send it a needless snapshot, so probing starts at
+            # the end of the log.
             match = self._match[peer]
             self._next[peer] = match + 1 if match else max(self._log.first_index, self._log.last_index)
 
@@ -159,7 +161,8 @@ class Replication:
                 return None
             entries.append((command, index, entry.term, entry.checksum))
         if prev < log.base_index:
-            # Compacted entries are committed, so the leader has the same ones.
+            # The message's previous entry has been compacted here, so the log's base (its last compacted entry) takes
+            # that place. Compacted entries are committed, so they are sure to match the leader's.
             prev, prev_term = log.base_index, log.base_term
         return wire.append_entries(term, prev, prev_term, entries, guards.verified_commit(append))
 
@@ -191,7 +194,8 @@ class Replication:
         if progress.mode is Mode.SNAPSHOT:
             self.pass_response(peer, wire.next_node_idx())
         elif reply.needs_snapshot:
-            # Index 0 is before the start of every log, so the library switches to sending a snapshot.
+            # The follower asks for a snapshot. Its next index is set to 0, which is before the start of every log, so
+            # the library switches to sending one.
             self._match[peer] = 0
             self._start_over(peer, 0)
         elif reply.success:
@@ -211,7 +215,8 @@ class Replication:
         elif guards.is_stale_refusal(reply.prev_index, self._match[peer], probed):
             self.pass_response(peer, wire.next_node_idx())
             return
-        # The hint may be the follower's commit index, which can be lower than its match index.
+        # The leader resumes after `hint_index`, the follower's guess at where the two logs agree, but never resends
+        # entries up to the match index. The guess may be the follower's commit index, which can be lower than that.
         self._start_over(peer, max(min(reply.hint_index, self._log.last_index), self._match[peer]) + 1)
 
     def on_installed(self, peer: int, index: int) -> None:

@@ -98,7 +98,7 @@ class SnapshotReceiver:
     def stop(self) -> None:
         """Discards the snapshot that is being received, and deletes its file."""
         if self._incoming is not None:
-            # This runs in the background, after the pending writes.
+            # The file is deleted in the background, after the pending writes of its chunks.
             self._background.submit(partial(_remove, self._incoming), _log_removal_error)
             self._incoming = None
 

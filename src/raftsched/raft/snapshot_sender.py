@@ -163,7 +163,8 @@ class SnapshotSender:
         if self._advanced_s is None:
             self._advanced_s = now_s
         elif now_s - self._advanced_s >= _STALLED_AFTER_S:
-            # Each follower starts again, with a newer copy, after its next reply.
+            # No follower has advanced for _STALLED_AFTER_S, so all transfers and the snapshot file are dropped. Each
+            # follower starts again, with a newer file, after its next reply.
             logger.warning("aborting a stalled snapshot transfer", extra={"index": self._copy.index})
             self._transfers.clear()
             self._discard()

@@ -245,7 +245,8 @@ class TcpPeers(PeerTransport):
         super().set_release(release)
         for inbound in list(self._inbound.values()):
             if not _release_of(inbound.hello).is_compatible_with(release):
-                # The peer redials, and the refusal then gives it the reason.
+                # The peer's release is no longer compatible with this node's. The connection is closed without a
+                # reason: the peer redials, and the refusal of that handshake gives it the reason.
                 self._close_inbound(inbound)
 
     def _start(self) -> None:
@@ -272,8 +273,9 @@ class TcpPeers(PeerTransport):
 
     def _on_wakeup(self) -> None:
         self._wakeup_read.recv(16)
-        # The flag is cleared only after the read. A thread that still saw it set sent no byte, but had already queued
-        # its work, and the core thread checks that queue next.
+        # `_is_wakeup_pending` is cleared only after the wake-up socket has been read. A thread that called `wake` while
+        # the flag was still set wrote nothing to the socket. But it had already queued its work, and the core thread
+        # checks that queue next.
         self._is_wakeup_pending = False
 
     def _sync_connections(self) -> None:
@@ -286,8 +288,9 @@ class TcpPeers(PeerTransport):
         members = self._members
         wanted = {number: peer_address(address) for number, address in members.addresses.items() if address}
         for number, inbound in self._inbound.items():
-            # The address in the Hello is used for a guest, and for a member with a newer membership, whose address may
-            # have changed.
+            # A peer is dialed at the address in its Hello if this node's membership has no address for it, as for a
+            # guest. The same applies if the peer's membership is newer than this node's, because its address may have
+            # changed.
             is_newer = inbound.hello.membership_index > members.current_index
             if inbound.hello.address and (number not in wanted or is_newer):
                 wanted[number] = peer_address(inbound.hello.address)
@@ -339,7 +342,8 @@ class TcpPeers(PeerTransport):
         if self._outbound.get(outbound.to) is not outbound:
             connection.close()
         elif response.HasField("welcome"):
-            # The loss of an earlier connection to this node, at another address, is reported first.
+            # The loss of an earlier connection to this peer, at another address, may still be unreported. It is
+            # reported before the new connection, or the peer would end up counting as disconnected.
             self._report_lost()
             connection.set_nonblocking()
             outbound.connection, outbound.run = connection, response.welcome.run
@@ -525,7 +529,8 @@ class TcpPeers(PeerTransport):
             return
         for message in messages:
             if self._inbound.get(number) is not inbound:
-                # The previous message removed the peer from the membership, which closed this connection.
+                # Handling the previous message from this read removed the peer from the membership, which closed this
+                # connection. The remaining messages are dropped.
                 return
             if message.report:
                 self.on_report(number, message.report)

@@ -52,7 +52,8 @@ class HandlerCall:
         self.context = context
         self.is_async = handler.mode is Mode.ASYNC
         self.returned: object = None
-        # The initial outcome is a cancellation, because a test that is interrupted may never make the call.
+        # The exception that the handler raised, or None. It starts as a cancellation, because a test that is
+        # interrupted may never call the handler.
         self.error: BaseException | None = asyncio.CancelledError()
         # Cancels an asynchronous handler. Any thread may call it.
         self.cancel: Callable[[], object] = lambda: None

@@ -182,8 +182,8 @@ class LocalCluster:
         __tracebackhide__ = True
         with self._work_loop(until, only_one) as work_loop:
             async with await self._run_start_hooks():
-                # This blocks the test's event loop, which is safe because the node does not need it. As a result, a
-                # cancellation can arrive only while a handler runs.
+                # Waiting for the next handler call blocks the test's event loop, which is safe because the node runs on
+                # a loop of its own. As a result, a cancellation of the test can arrive only while a handler runs.
                 while call := self._on_node(work_loop.next_call()):
                     await call.amake()
         return self._raise_if_failed(work_loop.ran)

@@ -58,8 +58,9 @@ class WorkLoop:
                 refills_ms = (time_ms for time_ms in self._refills_ms if time_ms > node.now_ms)
                 node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
                 # After the clock has moved, the node must finish all work that is now due (`quiesce`), which may make
-                # executions ready. A worker's session does that before it concludes that there is no work. But only a
-                # worker that already has ready executions gets a session, so it is done here if any worker has none.
+                # executions ready. A worker's session calls `quiesce` before it concludes that there is no work. But
+                # only a worker that already has ready executions gets a session, so `quiesce` is called here if any
+                # worker has none.
                 if not all(has_ready(node, worker) for worker in self._workers):
                     node.core.quiesce()
         finally:

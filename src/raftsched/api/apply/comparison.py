@@ -140,8 +140,9 @@ class Comparison:
         if job.HasField("run_at"):
             new.run_at.CopyFrom(job.run_at)
         elif depends and stored.schedule is not None:
-            # `new` was built with the requested schedule, and a dependent job has none. If the stored job is recurring,
-            # `new` therefore looks like a one-off that runs at the stored job's next tick. Undo that.
+            # `new`, the job as it would be after the update, was built with the requested schedule, and a dependent job
+            # has none. If the stored job is recurring, `new` therefore looks like a one-off that runs at the stored
+            # job's next tick. Remove that run time, and restore the overlap policy.
             new.ClearField("run_at")
             new.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
         elif self._moves:

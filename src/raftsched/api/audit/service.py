@@ -40,7 +40,7 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 job = named.id
             job_ids = jobs_with_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             job = job or max(job_ids, default=0)
-            # The lookup above finds jobs through the audit records that have the name. A workflow's records do not have
+            # `jobs_with_name` finds jobs through the audit records that have the name. A workflow's records do not have
             # the job names of its steps, so also add the name's current job and the jobs that it replaced.
             job_ids |= jobs_of_name(view, wanted.namespace, wanted.name) if wanted.name else set()
             if wanted.name and not job:

@@ -192,8 +192,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             )
             if not isinstance(result, CancelNeedsWorker):
                 return record
-            # The loop repeats only if the execution was leased again in the meantime. If the worker does not respond,
-            # assume that the handler has started.
+            # If the worker does not respond, assume that the handler has started. The next submit needs a worker's
+            # response again only if the execution has been leased again in the meantime.
             dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
             command.cancel_execution.dropped_token = result.token if dropped else 0
             command.cancel_execution.begun_token = 0 if dropped else result.token

@@ -60,7 +60,8 @@ def explain_job(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         in_progress = explain_execution(ctx, unfinished[0])
         if last and reason_of(last[0]) == "OVERLAP":
             last[0].blocking_execution_ids.append(unfinished[0].id)
-        # If something else is blocking the job, list that cause before the run that is in progress.
+        # The unfinished execution is normally explained first. If it is simply running, and the job's state or a skip
+        # due to overlap is blocking further runs, that cause comes before it.
         is_blocked = reason_of(in_progress[0]) == "RUNNING" and (not is_normal or reason_of(found[0]) == "OVERLAP")
         found = found[:1] + in_progress + found[1:] if is_blocked else in_progress + found
     elif is_normal and job.row.state in (rows.JOB_WAITING, rows.JOB_BLOCKED):

@@ -50,7 +50,8 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         try:
             found = await asyncio.to_thread(self._explain, request, max(self._wall_ms(), known.now_ms))
         except (JobNotFound, ExecutionNotFound, QueueNotFound):
-            # Without a quorum, "not found" is unreliable: the other nodes may know the subject.
+            # Without a quorum, "not found" is unreliable: this node may be behind, and the others may know the job,
+            # execution or queue.
             if known.has_quorum:
                 raise
             found = []

@@ -121,8 +121,9 @@ class _Count:
         size = min(total, MAX_SAMPLED_JOBS)
         jobs: Counter[_Series] = Counter()
         spreads: dict[_Series, dict[int, int]] = {}
-        # Stratified sample: one job from each of `size` equal parts. The parts are visited in shuffled order, so that
-        # the sample is unbiased even if the budget runs out.
+        # Stratified sample: the recurring jobs are divided into `size` equal parts, and one job is taken from each. The
+        # parts are visited in shuffled order, so that the sample is unbiased even if the loop stops early at
+        # MAX_TICK_WORK.
         for part in sorted(range(size), key=mix64):
             if self.work >= work_limit:
                 break

@@ -99,8 +99,8 @@ def unserved_problems(
 
     def unserved(one: _Missing) -> HealthProblem:
         runs = counted(sum(map(machine.ready_in, search.lanes[one])), "run")
-        # The queue also has due jobs that have not fired yet. They are not counted by handler or namespace, so more
-        # runs may be affected than `runs` says.
+        # If the queue also has due jobs that have not fired yet, the summary says "at least". Such jobs are not counted
+        # by handler or namespace, so more runs may lack a worker than the ready ones counted here.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
         show = command_with_name("queue workers", one.queue)
         if one.lack is UnservedReason.NAMESPACE:

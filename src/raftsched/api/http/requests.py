@@ -99,7 +99,7 @@ def _read_query(message: Any, route: Route, request: web.Request) -> None:
 def _read_headers(message: Any, route: Route, request: web.Request) -> None:
     if route.takes("after_index") and (last := request.headers.get("Last-Event-ID")):
         # A browser that reconnects to an event stream sends its original URL again, with the old `after_index`. The
-        # header has the position that it has reached, so it overrides the parameter.
+        # header Last-Event-ID has the position that the browser has reached, so it overrides `after_index`.
         message.ClearField("after_index")
         set_path(message, fields_along(message.DESCRIPTOR, "after_index"), last, ("Last-Event-ID",))
     header = HEADER_OF_FIELD["request_id"]

@@ -161,7 +161,7 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 def _error_response(request: web.Request, problem: Problem) -> web.Response:
     # The gRPC interceptor logs failed calls, but never sees a request that the HTTP port itself rejects with 401 or
-    # 403. Those are therefore logged here at the higher level.
+    # 403. Those are therefore logged here at INFO, and all other errors only at DEBUG.
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}
     access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)

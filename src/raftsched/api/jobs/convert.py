@@ -195,8 +195,8 @@ class CommandBuilder:
         """Returns the finished command, with `key` in `key_namespace` as its idempotency key."""
         create = self._create
         create.profiles.extend(self._profile_indexes)
-        # Each job has contributed only indexes to the fingerprint. Now add the profiles and schedules that those refer
-        # to.
+        # The fingerprint is the request's hash, by which a retry is recognized. So far it covers only each job's
+        # indexes into the command's lists of profiles and schedules. Now add the contents of those lists.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(with_length(shared))
         create.key_namespace = key_namespace
@@ -398,7 +398,8 @@ def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
     before_ms = validate.timestamp_ms(stored.run_at, "run_at")
     after_ms = validate.timestamp_ms(requested.run_at, "run_at")
     created_ms = validate.timestamp_ms(stored.create_time, "create_time")
-    # A `run_at` in the past was stored as the current time of the node that received the request.
+    # A `run_at` in the past is stored as the current time of the node that receives the request. So if the stored
+    # `run_at` is about the job's creation time, any earlier requested time matches it too.
     was_past = abs(before_ms - created_ms) <= limits.CLOCK_SKEW_MS and after_ms <= before_ms
     return before_ms == after_ms or was_past
 

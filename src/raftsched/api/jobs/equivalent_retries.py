@@ -79,9 +79,10 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
         return False
     if timed.HasField("run_at"):
         run_at_ms = timestamp_ms(timed.run_at, "run_at")
-        # A `run_at` in the past was stored as the creation time, so it matches too. An identical retry normally has the
-        # same fingerprint and never gets here. It does get here if another job in the request has a delay, which the
-        # client had converted for the first request.
+        # A requested `run_at` in the past was stored as the job's creation time, so any earlier time matches too. A
+        # retry with such a time is normally recognized by the request's hash, without this comparison. The hashes
+        # differ if another job in the request has a delay, which the client had converted to an absolute time for the
+        # first request.
         return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
     if timed.interval.HasField("start"):
         return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)

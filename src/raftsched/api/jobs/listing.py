@@ -88,8 +88,8 @@ class JobListing:
         return response
 
     def _job(self, view: View, job_id: int, job_row: bytes) -> job_pb2.Job | None:
-        # In the order by next run time, a job that fires during the search moves to a later position, where the search
-        # would find it again.
+        # Skip a job that has already been listed. When the list is sorted by next run time, a job that fires during the
+        # search moves to a later position, where the search finds it again.
         if job_id in self._listed:
             return None
         self._listed.add(job_id)

@@ -132,7 +132,8 @@ class _PackedBuilder(CommandBuilder):
         """
         parts = JobParts.FromString(rest)
         kind = parts.WhichOneof("schedule")
-        # Non-empty names were moved into their column, so a name that is still set is empty, which is invalid.
+        # Jobs without a schedule, with dependencies or with an empty name are left to the job-by-job conversion.
+        # Non-empty names were moved into their column, so a name that is still in the rest is empty, which is invalid.
         if kind is None or kind == "dependencies" or parts.HasField("name"):
             raise _NeedsPlainPathError
         schedule = getattr(parts, kind)

@@ -54,7 +54,8 @@ def with_whole_fields(
         merged = getattr(whole.job, field)
         merged.CopyFrom(getattr(stored, field))
         if "backoff" in parts and given.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR):
-            # The stored multiplier applies only to exponential backoff, so it must not be carried over.
+            # The update selects fixed or linear backoff. The stored retry policy's multiplier applies only to
+            # exponential backoff, so it must not be carried over.
             merged.ClearField("multiplier")
         FieldMask(paths=parts).MergeMessage(given, merged, True, True)
     return whole

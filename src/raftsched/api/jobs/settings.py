@@ -207,7 +207,8 @@ def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None
             f"{retry.backoff} is not a backoff; EXPONENTIAL, FIXED and LINEAR are allowed", field="retry.backoff"
         )
     if retry.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR) and multiplier != limits.MULTIPLIER_DEFAULT:
-        # The default multiplier is accepted: responses always contain it, and callers may send a response back.
+        # Fixed and linear backoff use no multiplier, but the default value is not refused: the jobs in responses always
+        # contain it, and a caller may send such a job back.
         raise InvalidField("applies only to EXPONENTIAL; leave it unset", field="retry.multiplier")
     # Store the default, EXPONENTIAL, as 0, so that stating it and omitting it give the same profile.
     profile.backoff = 0 if retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else retry.backoff

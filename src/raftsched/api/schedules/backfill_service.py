@@ -109,7 +109,8 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                     raise
                 continue
             assert isinstance(created, BackfillChanged)
-            # The record is None if the job was deleted in the same log entry.
+            # The new backfill is already gone if its job was deleted in the same log entry. The call then fails with
+            # BackfillNotFound.
             backfill = _found(record, created.backfill)
             break
         return backfill_pb2.CreateBackfillResponse(backfill=_message(backfill), index=self._gate.response_index)

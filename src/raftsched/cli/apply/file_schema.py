@@ -183,8 +183,8 @@ def _applicable_settings(given: dict[str, Any], inherited: Collection[str], key_
     else:
         inapplicable = ["rule", *_CRON_ONLY, *_RECURRING_ONLY, *(() if "cron" in given else _NOT_FOR[JobKind.ONE_OFF])]
     dropped = [key for key in inapplicable if key in inherited]
-    # A dependent step needs no warning. It runs only after the workflow's root steps, and they keep the restricting
-    # settings that they inherit.
+    # Warn if a dropped setting restricts when the job runs, such as `exclude`. A dependent step needs no warning: it
+    # runs only after the workflow's root steps, which keep such inherited settings.
     if not given.get("depends_on") and (missed := [key for key in dropped if key in _RESTRICTING and given[key]]):
         warn(f"{path_of(key_path)}: ignores the inherited {' and '.join(missed)}, which its schedule cannot have")
     return {key: value for key, value in given.items() if key not in dropped}

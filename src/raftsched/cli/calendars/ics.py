@@ -229,11 +229,13 @@ def _repetitions(
         until = rule["UNTIL"][0]
         if not isinstance(until, date):
             raise ValueError("UNTIL must be a date or time")
-        # An UNTIL in or after the year of `latest` is ignored. It may be the end of the year 9999, which would overflow
-        # when it is converted to a zone east of UTC.
+        # `latest` is the end of the search for repetitions. The rule's UNTIL replaces it only if it is in an earlier
+        # year. A later UNTIL may be the end of the year 9999, which would overflow when it is converted to a zone east
+        # of UTC.
         if until.year < latest.year:
             latest = _wall_time(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
-    # Some programs write "forever" as a year far in the future.
+    # A rule without COUNT that runs for more than 100 years is treated as endless, because some programs write
+    # "forever" as an UNTIL far in the future. Only the years around the present are listed then.
     if "COUNT" not in rule and latest.year > this_year + 100:
         earliest, latest = datetime(this_year - YEARS_BACK, 1, 1), _end_of(this_year + YEARS_AHEAD)
         content.warnings.append(

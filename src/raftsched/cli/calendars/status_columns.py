@@ -195,7 +195,8 @@ def _follows_date(column: _Column) -> bool:
         return False
     pairs = {(value, day) for value, days in column.days.items() for day in days}
     if all(value.isdecimal() and len(value) <= 4 for value in column.days):
-        # A constant offset is allowed, because years may be counted in another era, such as the Japanese one.
+        # A value counts as its row's year if all values differ from their years by the same amount, because years may
+        # be counted in another era, such as the Japanese one.
         is_year = len({day.year - int(value) for value, day in pairs}) == 1
         if is_year or any(all(int(value) == getattr(day, part) for value, day in pairs) for part in ("month", "day")):
             return True
@@ -254,8 +255,8 @@ def _is_status_column(column: _Column, has_name_column: bool, daily_days: int, t
         if "" in column.days or (len(commonest) * 4 > column.rows and _count_runs(commonest) > 1):
             return True
     if not column.has_few_values:
-        # `has_few_values` requires values that repeat. In a table of two or three rows, even those of a status column
-        # need not.
+        # `has_few_values` requires values that repeat, which even a status column may lack in a table of two or three
+        # rows. In such a short table, a column of codes that include "0" can still count as a status.
         is_flag = column.rows <= _FEW_VALUES and column.has_codes and "0" in column.days
         return is_flag and table.delimited and not (column.is_text or has_name_column)
     if not table.delimited:

@@ -106,8 +106,8 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
         for ambiguity in find_ambiguities(
             table, {number: spans[entry] for number, entry in entries.items()}, has_ends=has_ends
         ):
-            # The check suspects that not every row is one closed day. With --date-column the user has asked for one day
-            # from every row, so the error becomes a warning.
+            # An ambiguity is a sign that not every row of the table is one closed day. With --date-column the user has
+            # asked for one day from every row, so even a fatal ambiguity is only a warning.
             if ambiguity.is_fatal and not options.date_column:
                 raise ValueError(ambiguity.message)
             content.warnings.append(ambiguity.message)

@@ -209,7 +209,8 @@ def _ask(
     if response.index >= index and response.state == cluster_pb2.VERIFICATION_STATE_SAME:
         _apply_peer_results(verdicts, response)
     if response.node not in (0, one.id):
-        # A load balancer routed this call to a different node.
+        # A load balancer routed this call to a different node, so the response's verdict is not that of the polled
+        # node.
         return
     has_stopped = status.health == cluster_pb2.NODE_HEALTH_DIVERGED
     if response.index < index and not has_stopped:

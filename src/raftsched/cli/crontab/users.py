@@ -36,7 +36,8 @@ def suspected_users(entries: Sequence[Entry]) -> list[str]:
     candidates = _candidates(entries)
     words = {word for word, _ in candidates}
     if len(candidates) < len(entries):
-        # Some lines clearly have no user, but a line from a system crontab may have been pasted among them.
+        # Some lines clearly have no user column, but a line from a system crontab may have been pasted among them. A
+        # first word is then suspected only if it is a known user and seems to be followed by a command.
         return sorted({word for word, rest in candidates if is_user(word) and _precedes_command(word, rest)})
     if all(map(is_user, words)) or any(_precedes_command(word, rest) for word, rest in candidates):
         return sorted(words)

@@ -154,6 +154,7 @@ def _job_by_job(
         if positions[number] == last[ref]:
             yield ref
         else:
-            # Errors are ignored here. The caller meets and reports them when it cancels the name.
+            # A failure to cancel this job is ignored here. The caller meets and reports it when it cancels the name
+            # that covers the job.
             with suppress(JobFinished, JobNotFound, JobRunning):
                 client.cancel(number)

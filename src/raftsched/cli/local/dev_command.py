@@ -123,7 +123,8 @@ def dev(
 def _other_ports_advice(ports: Sequence[int]) -> str:
     other = "choose another directory with --data"
     if list(ports) != list(range(ports[0], ports[0] + len(ports))):
-        # The ports are not consecutive, so --base-port cannot express them. `demo` may have created the directory.
+        # The ports that the data directory was created with are not consecutive, as may happen if `raftsched demo`
+        # created it. No value of --base-port gives such ports.
         return other
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 

@@ -157,7 +157,8 @@ def _own_address(node_id: int, listen: str, peers: Mapping[int, str]) -> str:
     """
     is_wildcard = listen.rpartition(":")[0] in _WILDCARDS
     if peers and (is_wildcard or listen in peers.values()):
-        # In this case a wrong node id is more likely than a forgotten peer, so the message points to the id.
+        # `peers` lists other ids but not this node's, and `listen` cannot be this node's address. A wrong node id is
+        # then more likely than a forgotten peer, so the message points to the id.
         raise SettingsError(
             f"node_id: {node_id} is not one of the nodes in peers ({', '.join(map(str, sorted(peers)))}): "
             f"correct it, or give this node's own address too, --peer {node_id}=HOST:PORT",
@@ -304,7 +305,8 @@ def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")  # released name
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
-    # These two keys move to the top level, under the names of the options that can override them.
+    # `allow_webhooks` and `secrets_dir` move out of the alerts table to the top level of the settings, under the names
+    # of the command-line options that can override them.
     options = {
         "allow_webhooks": settings.pop("allow_webhooks", ()),
         "alert_secrets_dir": settings.pop("secrets_dir", None),

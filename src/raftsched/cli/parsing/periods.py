@@ -45,8 +45,8 @@ def read_days(text: str, order: str | None = None) -> list[date]:
 
 def is_day(parsed: ParsedDate) -> bool:
     """Whether the date denotes a whole day. A time of midnight counts, since spreadsheets and databases append it."""
-    # There are two exceptions. "00:00-06:00" is more likely a window than midnight with a UTC offset, and 24:00 is the
-    # end of the day.
+    # Two forms parse as midnight but are not whole days: "00:00-06:00", which is more likely a window than midnight
+    # with a UTC offset, and 24:00, which is the end of the day.
     return parsed.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", parsed.text)
 
 

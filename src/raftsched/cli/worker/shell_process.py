@@ -74,7 +74,8 @@ class CommandResult:
         if self.output_bytes == len(self.kept_output):
             return self.kept_output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
-        # The cut may fall inside a character, so leading UTF-8 continuation bytes are dropped too.
+        # The start of the kept output is cut off to make space for the heading. That cut may fall inside a character,
+        # so leading UTF-8 continuation bytes are dropped too.
         return heading + self.kept_output[len(heading) :].lstrip(bytes(range(0x80, 0xC0)))
 
     def describe(self) -> str:

@@ -93,7 +93,8 @@ class _Coalescer(ABC):
         if loop is not self._loop or not self._waiting:
             self._pool.enter_loop()
         if loop is not self._loop:
-            # The requests of the previous event loop ended with that loop.
+            # The client is now used from another event loop. The queued requests and the calls in flight ended with the
+            # previous loop, so they are forgotten.
             self._loop = loop
             self._waiting, self._in_flight, self._messages = deque(), {}, {}
         now_s = loop.time()
@@ -248,8 +249,9 @@ class KeyCoalescer(_Coalescer):
     """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys."""
 
     def _capacity(self) -> int:
-        # Prefer one call in flight, unless a full message is waiting. Each running handler waits for at most one
-        # request, so a second call would only split the same few requests into two smaller messages.
+        # The result is the number of queued requests that may be sent now. It is 0 while a call is in flight, unless
+        # enough are queued to fill a bulk call. Each running handler waits for at most one request, so a second call
+        # would only split the same few requests into two smaller messages.
         return BULK_KEYS if not self._in_flight or len(self._waiting) >= BULK_KEYS else 0
 
     async def _bulk(self, stubs: Stubs, together: Sequence[_Queued], **options: Any) -> _Outcomes:

@@ -116,7 +116,8 @@ class _Watch:
             if job.state is JobState.SUCCEEDED:
                 return await self._client.get_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
-            # A short handler often finishes during this call, which saves the separate poll of the execution.
+            # The result is requested before the execution's state. A short handler has often finished by now, and the
+            # call to `get_execution` is then saved.
             with suppress(NoResult):
                 return await self._client.get_result(self._execution_id, linearizable=True)
         execution = await self._client.get_execution(self._execution_id, linearizable=True)

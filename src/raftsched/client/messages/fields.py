@@ -165,7 +165,8 @@ def set_time(message: Timestamp, value: object, field: str) -> None:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise InvalidField("must be a datetime with a time zone", field=field)
     if MINYEAR < value.year < MAXYEAR:
-        # These years are in range in every zone, so the slow general conversion is not needed.
+        # A time after the year 1 and before the year 9999 fits into a Timestamp whatever its zone, so protobuf's slow
+        # `FromDatetime` is not needed.
         since = _subtract(value, EPOCH)
         message.seconds, message.nanos = since.days * 86_400 + since.seconds, since.microseconds * 1000
     else:
@@ -178,7 +179,8 @@ def set_duration(message: Duration, value: timedelta | float, field: str) -> Non
         value = as_span(value, field)
     message.SetInParent()
     if value.days == 0:
-        # The common case needs neither a sign nor a range check, which are most of the cost.
+        # A non-negative duration of less than a day, the common case, is set directly. Protobuf's `FromTimedelta` would
+        # spend most of its time on the sign and the range check.
         message.seconds, message.nanos = value.seconds, value.microseconds * 1000
     else:
         fill(lambda: message.FromTimedelta(value), field)

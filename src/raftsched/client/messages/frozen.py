@@ -31,7 +31,8 @@ def frozen(*, kw_only: bool = False) -> Callable[[type[T]], type[T]]:
             Threads may run this concurrently.
             """
             twin: type = dataclass(frozen=True, slots=True, kw_only=kw_only)(type(made.__name__, (), body))
-            # These two methods refer to their class through a closure, which must point to `made` instead of `twin`.
+            # A frozen dataclass's `__setattr__` and `__delattr__` refer to their class through a closure. It must point
+            # to `made`, the class that receives the methods, instead of `twin`, the ordinary dataclass.
             for name in ("__setattr__", "__delattr__"):
                 for cell in vars(twin)[name].__closure__ or ():
                     if cell.cell_contents is twin:

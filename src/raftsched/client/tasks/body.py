@@ -72,7 +72,8 @@ def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> 
 @functools.cache
 def _imported(module: str, qualified_name: str, name: str) -> Body:
     found: Any = functools.reduce(getattr, qualified_name.split("."), importlib.import_module(module))
-    # `found` is usually the Task object, which can be called like the bare function.
+    # This unpickles a Body. The function's name usually resolves to the Task object that `@app.task` has bound to it,
+    # which can be called like the bare function.
     return Body(found, name)
 
 

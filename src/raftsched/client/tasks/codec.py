@@ -66,7 +66,8 @@ class Codec:
                 self._with_unions.add(field)
         self._result = self._adapter(hints.get("return", Any), "result")
         self._arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
-        # These run for every execution, so they bypass the Python layer of TypeAdapter.
+        # Arguments are decoded and a result is encoded for every execution, so these functions call Pydantic's compiled
+        # validators and serializer directly, without the Python layer of TypeAdapter.
         self._read = self._arguments.validator.validate_json
         self._write = self._result.serializer.to_json
         self._read_result = self._result.validator.validate_json
@@ -81,8 +82,8 @@ class Codec:
         try:
             checked = self._arguments.validate_python(given, strict=True)
             payload = self._arguments.dump_json(checked, by_alias=True, round_trip=True, warnings=False)
-            # Pydantic does not validate the fields of an existing instance. Decoding the payload, as the worker will,
-            # does.
+            # Pydantic does not validate the fields of an argument that is already a model instance. So the payload is
+            # decoded here as the worker will decode it, which validates those fields too.
             arrived = self._read(payload)
         except ValidationError as error:
             violations = _violations(error)
@@ -236,7 +237,8 @@ def _type_changes(sent: Any, arrived: Any) -> Iterator[str]:
     elif isinstance(sent, list | tuple) and isinstance(arrived, list | tuple):
         pairs = zip(sent, arrived, strict=False)
     elif not isinstance(sent, type(arrived)):
-        # Equal values are accepted: a model may store an enum's value, and an int is valid as a float.
+        # A change of type is accepted if the two values are equal: a model may store an enum's value instead of the
+        # member, and an int may arrive as a float.
         if sent != arrived:
             yield f"a {type(sent).__name__} would arrive as a {type(arrived).__name__}"
     elif isinstance(arrived, BaseModel):

@@ -78,7 +78,7 @@ def more_informative(newest: RaftschedError, before: RaftschedError | None, *, m
 
 def _rank(error: RaftschedError, mutates: bool) -> int:
     if mutates and error.reason == DeadlineExceeded.default_reason:
-        # The node that timed out may still apply the change.
+        # A change that timed out ranks like OutcomeUnknown, because the node may still apply it.
         return _RANKS[OutcomeUnknown.default_reason]
     return _RANKS.get(error.reason, 1)
 

@@ -68,10 +68,11 @@ async def _create_with_times(
     try:
         return await send(with_times(request, then))
     except IdempotencyConflict as conflict:
-        # Even with the recovered times, the request may differ from the original: that may have gone to a newer node
-        # with delays, or its time may have passed before it arrived. For jobs, the node adds "differs" to the error's
-        # metadata if a requested job differs from the stored one, so without it this is a true repeat. For workflows
-        # the node gives no such hint.
+        # The request id conflicts even with the times recovered from the stored job. The request may still be a repeat:
+        # the original may have gone to a newer node with its delays unconverted, or its run time may have passed before
+        # it arrived. For jobs, the node adds "differs" to the error's metadata if a requested job differs from the
+        # stored one, so without that key this is a true repeat. For workflows the node gives no such hint, so the
+        # conflict is raised.
         if "differs" in conflict.metadata or isinstance(request, workflow_pb2.CreateWorkflowRequest):
             raise
         first = int(conflict.metadata["first_job_id"])

@@ -48,8 +48,9 @@ class Call(Generic[T]):
         """
         with self._cancelled_with_caller():
             while not self._done.wait(_PING_INTERVAL_S):
-                # Count missed pings instead of measuring time, so that a freeze of the whole process is not mistaken
-                # for a stuck loop.
+                # A ping is a callback that this thread schedules on the event loop after each wait. Count the pings
+                # that the loop has not run instead of measuring time, so that a freeze of the whole process is not
+                # mistaken for a stuck loop.
                 self._missed_pings += 1
                 timeout_s -= _PING_INTERVAL_S
                 stalled_s = self._missed_pings * _PING_INTERVAL_S

@@ -36,7 +36,8 @@ class TokenSource:
             try:
                 self._metadata = self._read()
             except InvalidField:
-                # The file is probably being replaced. Keep using the last token until the next read.
+                # The token file is unreadable or invalid, probably because it is being replaced. Keep using the last
+                # token until the next read.
                 return self._metadata
         return self._metadata
 

@@ -51,7 +51,8 @@ class CreditPolicy:
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
         recent = completed - samples[0][1]
-        # With slow handlers `recent` is about 0, so the worker prefetches nothing beyond its slots.
+        # `recent` is the number of executions that finished in the last _WINDOW_S. With slow handlers it is about 0, so
+        # the target is just the concurrency, and the worker prefetches nothing.
         return min(self._limit, max(self._concurrency + min(recent, self._concurrency), recent))
 
 

@@ -167,8 +167,8 @@ class Link:
             logger.warning(
                 "%d handlers did not finish within the grace period: they run again elsewhere", len(unfinished)
             )
-            # Goodbye lets other workers lease these executions. Wait first, so that the next runs do not overlap with
-            # handlers that are still cleaning up.
+            # The Goodbye message, which ends the session, lets other workers lease the unfinished executions. Wait for
+            # the stopped handlers before sending it, so that the next attempts do not overlap with their cleanup.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CLEANUP_TIMEOUT_S):
                     await self.pool.wait_idle()
@@ -400,7 +400,8 @@ class Link:
         """
         if self._handler_count != len(self._handlers):
             self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
-            # Withdraw first, because a lease that is sent on a closing stream would never arrive.
+            # Withdraw the credit before closing the streams, because a lease that is sent on a closing stream would
+            # never arrive.
             self._withdraw_credit()
             for stream in self._streams:
                 stream.half_close()
@@ -469,7 +470,8 @@ class Link:
         """
         streams = [stream for stream in self._streams if stream.usable]
         if self._missed_heartbeats >= _MAX_MISSED_HEARTBEATS and time.monotonic() >= session.at_risk_from_s:
-            # HTTP/2 pings do not detect this case, because a load balancer responds to them on behalf of a hung node.
+            # The nodes may hang although their connections look healthy. HTTP/2 pings do not detect that, because a
+            # load balancer responds to them on behalf of a hung node.
             logger.warning("no node responds to heartbeats: reconnecting")
             self._missed_heartbeats = 0
             for stream in streams:

@@ -65,7 +65,7 @@ class LoopWatch:
                 try:
                     self._check(session)
                 except RuntimeError:
-                    # The loop is closed.
+                    # The worker's event loop is closed, so there is nothing left to watch.
                     return
 
     def _check(self, session: Session) -> None:

@@ -157,8 +157,8 @@ class _Child:
         """Blocks until the next message arrives. Raises EOFError if the process has exited."""
         process = self._process
         if process is not None:
-            # Poll as well as wait, because a child that the handler has forked may keep both the pipe and the sentinel
-            # open.
+            # The process's exit normally closes its pipe and its sentinel, which ends the wait. But a child that the
+            # handler has forked may keep both open, so `is_alive` is polled too.
             wait = multiprocessing.connection.wait
             while not wait([connection, process.sentinel], _CHECK_INTERVAL_S) and process.is_alive():
                 pass

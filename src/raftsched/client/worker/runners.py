@@ -414,7 +414,8 @@ class RunnerPool:
                 return
             started_ms = ended_ms
             if self.finished > finished_before + 1:
-                # Other handlers have finished meanwhile, so the event loop has run and a new time slice begins.
+                # Other handlers have finished while this one ran, so it must have yielded to the event loop. A new time
+                # slice begins: the time for which this runner may call handlers without yielding.
                 slice_began_ms = ended_ms
                 if ended_ms != self._suspend_checked_ms:
                     self._suspend_checked_ms = ended_ms

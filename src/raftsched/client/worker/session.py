@@ -201,7 +201,8 @@ class Session:
         """
         self.check_suspend()
         if self.lapsed or not batch.execution_ids:
-            # The lease is not recorded. The next heartbeat omits its token, so the cluster takes it back.
+            # A lease that is empty, or arrives while the session may have expired, is ignored. The next heartbeat omits
+            # its fencing token, so the cluster takes it back.
             return
         block = LeasedBlock(
             batch,
@@ -336,8 +337,9 @@ class Session:
 
 
 def _total_suspended_s() -> float:
-    # A delay between the two reads makes the difference smaller with this order, so it cannot be mistaken for a
-    # suspend.
+    # The result is how long this machine has been suspended: the first clock keeps running during a suspend, and
+    # `time.monotonic` does not. `time.monotonic` is read second, so that a delay between reading the two clocks lowers
+    # the result. In the other order a delay would raise it, and look like a suspend.
     return time.clock_gettime(_CLOCK_WITH_SUSPEND) - time.monotonic()
 
 
@@ -349,8 +351,9 @@ class _SuspendMeter:
     """
 
     def __init__(self) -> None:
-        # The total suspended time that is already accounted for. A delay between the two clocks' reads would make this
-        # baseline too small, and later look like a suspend, so the larger of two measurements is used.
+        # The total suspended time that is already accounted for. A measurement comes out too small if this thread is
+        # delayed during it, and the next correct one would then look like a suspend. So the larger of two measurements
+        # is used.
         self._reported_s = max(_total_suspended_s(), _total_suspended_s())
 
     def suspended_s(self) -> float:

@@ -93,7 +93,8 @@ def _restore_handlers() -> None:
 
 
 def _before_fork() -> None:
-    # Block the signals, so that one sent to the child right after the fork waits until its handler is restored.
+    # Block the stop signals and SIGHUP during the fork. One that is sent to the new child then waits until the child
+    # has restored the original signal handlers, instead of being ignored.
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS) if _replaced else None
 
 

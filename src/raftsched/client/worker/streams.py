@@ -255,8 +255,8 @@ class NodeStream:
         try:
             # Connect before taking the `opening` lock, so that an unreachable node does not block the other streams.
             await call.wait_for_connection()
-            # `abort` can reach the call only once it is stored here. Storing it earlier would not help, because
-            # cancelling the call does not interrupt the wait above.
+            # `abort` cancels the gRPC call in `_call`. Setting `_call` before the connection is established would not
+            # help, because cancelling a call does not interrupt `wait_for_connection`.
             self._call = call
             await self._handshake(call)
             writer = asyncio.create_task(self._write(call))
@@ -283,7 +283,8 @@ class NodeStream:
         hello_s = time.monotonic()
         self.session = self._owner.session
         async with asyncio.timeout(_WELCOME_TIMEOUT_S):
-            # The call may have failed while this stream waited for the lock. The read below then raises the real error.
+            # Writing the Hello fails if the gRPC call broke while this stream waited for the `opening` lock. That error
+            # is ignored, because reading the response then raises the real one.
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(worker_pb2.WorkerMessage(hello=self._owner.hello()).SerializeToString())
             response = await call.read()

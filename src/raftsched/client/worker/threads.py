@@ -73,7 +73,8 @@ class DaemonThreads:
         """
         future: asyncio.Future[tuple[object, BaseException | None]] = asyncio.get_running_loop().create_future()
         if self._busy >= self._threads and self._threads < self._limit:
-            # This raises if the system cannot start another thread, so it comes before any count is changed.
+            # Starting a thread raises if the system has no more. It therefore comes before `_threads` and `_busy` are
+            # incremented, which would otherwise stay too high.
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
@@ -86,8 +87,8 @@ class DaemonThreads:
         try:
             raise error
         finally:
-            # The traceback refers to this frame. The cycle would keep the handler's variables alive until the next
-            # garbage collection.
+            # The error's traceback refers to this frame, whose variables refer to the error. That cycle would keep the
+            # handler's variables alive until the next garbage collection.
             del error, future
 
     def frames_of(self, argument: object) -> list[tuple[FrameType, int]]:
@@ -140,7 +141,8 @@ class DaemonThreads:
 
     def _deliver_results(self) -> None:
         self._loop_wakeup_pending = False
-        # Calls that finish meanwhile schedule another callback, so this one never blocks the event loop for long.
+        # Only the calls that have already finished are handled, so that this method never blocks the event loop for
+        # long. A call that finishes meanwhile schedules it again.
         for _ in range(len(self._ended)):
             future, continuation, result, error = self._ended.popleft()
             try:

@@ -175,7 +175,9 @@ class JobWatch:
                 # name this job, so it is polled. Without an open alert, once per threshold is enough: a wait that
                 # begins after now cannot exceed the threshold sooner.
                 next_checks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
-            # A new leader's clock may be slightly behind, which must not resolve an open alert.
+            # A new leader's clock may be slightly behind the one that raised an open alert, so the breach would seem
+            # too short, and the alert would be resolved. For an open alert, the time is therefore taken to be at least
+            # the start of its breach plus the rule's threshold.
             effective_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
             if since is None or effective_ms < since.time_ms + rule.threshold_ms:
                 if alert is not None:

@@ -59,7 +59,8 @@ def _register_django_tasks() -> None:
     """Registers the tasks of `django.tasks` as handlers, and adds the queues of raftsched's backends to the worker."""
     if not hasattr(project, "TASKS"):
         return
-    # Django before 6.0 has these modules only with the backport.
+    # The imports are late because they need `django.tasks`, which Django before 6.0 has only through the backport
+    # `django_tasks`.
     from raftsched.django.backend import RaftschedBackend
     from raftsched.django.task_api import task_backends
     from raftsched.django.task_runs import register_imported
