@@ -147,13 +147,18 @@ def watched(view: View, now_ms: int) -> Iterator[Metric]:
     for name, text, times_ms in (
         (
             "last_success",
-            "The time of the job's last success since it got the label raftsched/metrics=true.",
+            "The time of the job's last success since it was labelled. Only for jobs with the label raftsched/metrics=true.",
             [job.last_success_ms for job in jobs],
         ),
-        ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),
+        (
+            "next_run",
+            "The job's next scheduled time. Only for jobs with the label raftsched/metrics=true.",
+            [job.next_run_ms for job in jobs],
+        ),
         (
             "awaited_run",
-            "The job's first scheduled time after its last success. If it is long past, the job is overdue.",
+            "The job's first scheduled time after its last success. If it is long past, the job is overdue."
+            " Only for jobs with the label raftsched/metrics=true.",
             [job.awaited_ms for job in jobs],
         ),
     ):
