@@ -214,8 +214,8 @@ class LeaseLoop:
         waits_s = [0.0] if self._unreviewed else []
         for queue in self._awake_queues():
             worker_groups = list(self._worker_groups[queue].values())
-            # Several groups may have a handler in common. Counting the executions that no Lease in flight is likely to
-            # get keeps them from all asking for the same execution.
+            # Several worker groups may have a handler in common. `unclaimed` counts the queue's ready executions that
+            # no Lease in flight is likely to get, so that the groups do not all ask for the same execution.
             unclaimed = ready[queue] - sum(map(self._claimed, worker_groups))
             for worker_group in worker_groups:
                 if worker_group.available and unclaimed > 0:
@@ -295,8 +295,9 @@ class LeaseLoop:
         def on_result(_result: Result) -> None:
             if self._streams.get(stream_id) is stream:
                 self._place(stream_id, stream)
-            # While the flag is set, the `_place` above cannot propose NameHandlers again. A failed command is thus
-            # retried only by the next review, and not in a tight loop.
+            # `is_naming` keeps a second NameHandlers command, which reports the worker's handlers, from being proposed.
+            # It is cleared only after the stream has been assigned to its worker groups again (`_place`), so a failed
+            # command is retried by the next periodic review of the streams, and not in a tight loop.
             stream.is_naming = False
 
         if not stream.is_naming:
@@ -384,7 +385,8 @@ class LeaseLoop:
         }
         stream.promised += limit
         self._update_availability(stream_id, stream)
-        # The order of the queues rotates. Otherwise a permanent backlog in the first would starve the others.
+        # Each Lease lists the worker's queues starting from a different one. A Lease takes from them in order, so a
+        # permanent backlog in a fixed first queue would starve the others.
         queues = stream.queues[stream.first_queue :] + stream.queues[: stream.first_queue]
         stream.first_queue = (stream.first_queue + 1) % len(queues)
         lease = command_pb2.Lease(
@@ -425,8 +427,9 @@ class LeaseLoop:
                 self._machine.refill_ms(worker_group.queue, worker_group.handlers),
             )
             if refill_ms is not None and asked_ms in (None, refill_ms):
-                # No other node took the execution. The rate limit has refilled by this node's clock, but not yet by the
-                # replicated clock, so wait for the difference.
+                # The Lease was proposed for the time at which a rate limit refills, and got nothing. The refill time is
+                # unchanged, so no other node has used the refill: it is due by this node's clock, but not yet by the
+                # replicated clock. The worker group waits for the difference.
                 worker_group.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
             worker_group.refill_wait_s = min(2 * worker_group.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)

@@ -109,16 +109,17 @@ class TickLoop:
         """Proposes ticks for some of the schedules that need them. The others wait for a later step."""
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         if self._clock_epoch != self._machine.rewind.epoch:
-            # The clock has been rewound, so the saved searches and counts refer to wrong times.
+            # The replicated clock has been rewound, so the saved progress of searching for ticks, and of counting
+            # passed ticks, refers to wrong times.
             self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
         self._candidates = 0
-        # A saved search that has been due for a retry this long belongs to a schedule that is no longer in use, and is
-        # dropped.
+        # `_searched` has the schedules whose last search found no tick, each with the time of its next search. An entry
+        # that is overdue by FORGET_SEARCH_AFTER_S belongs to a schedule that is no longer in use, and is dropped.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
-        # A schedule with a saved search may be skipped until its retry. The limits are raised by their number, so that
-        # they cannot crowd out the other schedules.
+        # The schedules in `_searched` may be skipped until their next search is due. That many more schedules are
+        # fetched, so that the skipped ones cannot crowd out the others.
         for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_PER_STEP + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):
@@ -133,7 +134,8 @@ class TickLoop:
         try:
             self._work_on(need, now_ms)
         except InvalidField as error:
-            # The node that accepted the schedule may know a time zone that this node's tz database lacks.
+            # A schedule that was valid at its creation can be invalid here: the node that accepted it may know a time
+            # zone that this node's tz database lacks.
             self._searched[need.schedule_id] = (0, self._clock.monotonic() + SEARCH_AGAIN_S)
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 

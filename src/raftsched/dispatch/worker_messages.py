@@ -204,7 +204,8 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
             )
         if failure.snooze and (failure.permanent or not failure.retry_after_ms):
             raise ProtocolViolation(
-                "goes with retry_after_ms, and not with permanent", field=f"fail.failures[{number}].snooze"
+                "requires retry_after_ms, and cannot be combined with permanent",
+                field=f"fail.failures[{number}].snooze",
             )
         command.fail.failures.add(
             token=failure.token,

@@ -346,7 +346,8 @@ class WorkerStream:
 
     def _credit(self, total: int) -> None:
         if self.send_queue.qsize() > MAX_UNREAD:
-            # The credit is deferred until the worker has read some of its messages.
+            # Too many messages to the worker are still unsent. Its credit is withheld from the lease loop, so that it
+            # gets no further leases, until it has read some of them.
             self._deferred_credit = total
             return
         self._deferred_credit = 0
@@ -381,8 +382,8 @@ class WorkerStream:
             if waiting or self._refusal is not None:
                 return
             if confirm.retry:
-                # The worker will resend the whole message. The Confirm of that retry will list the results that are
-                # stale, meaning that their lease had ended.
+                # A command for the worker's report has failed, so this Confirm asks the worker to resend the whole
+                # report. The stale results, whose lease had ended, are left for the Confirm of that retry to list.
                 confirm.ClearField("stale_execution_ids")
             if watched and not confirm.retry:
                 self._confirm_with_dead_letters(confirm, watched)
@@ -447,8 +448,8 @@ class WorkerStream:
                 self.send(worker_pb2.ServerMessage(renewed=renewed))
             elif isinstance(result, Renewed):
                 self._hub.session_ended(self.session, "the session has expired")
-            # After any other result, such as a timeout, the worker gets no response. It sends another heartbeat, or
-            # stops its handlers before its session can expire.
+            # If the renewal of the session failed otherwise, for example by a timeout, the worker gets no response. It
+            # sends another heartbeat, or stops its handlers before its session can expire.
 
         self._submit(renew_command(self.session, heartbeat, self._settings.grant_timeout_ms), 1, on_result)
 

@@ -40,8 +40,8 @@ def translate_dialect(expression: str) -> str:
             raise _invalid("AWS's cron(…) has six fields: minute hour day month weekday year")
         return _without_year(fields, counts_from_one=True)
     fields = text.split()
-    # A `?` here identifies AWS's format. In a format with seconds first, these two fields would be the hour and the
-    # month, where no dialect allows a `?`.
+    # A `?` in the third or fifth field identifies AWS's format, where these are the day of month and the day of week.
+    # In a format with seconds first, they would be the hour and the month, where no dialect allows a `?`.
     is_aws = len(fields) == 6 and "?" in (fields[2], fields[4])
     ends_with_year = len(fields) in (6, 7) and _YEAR.match(fields[-1])
     if is_aws or ends_with_year or (len(fields) == 7 and fields[-1] in ("*", "?")):

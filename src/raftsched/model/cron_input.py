@@ -68,7 +68,8 @@ def every_ms(expression: str) -> int | None:
 def _number_for(which: CronField, term: str, seed: str) -> str:
     match = _HASHED.fullmatch(term) or _RANDOM.fullmatch(term)
     if match is None:
-        # parse_cron refuses malformed terms.
+        # The term does not ask for a hashed or random value, so it stays as it is. If it is malformed, parse_cron
+        # refuses it later.
         return term
     first_text, last_text, step_text = match.groups()
     first, last = which.low, _LAST_HASHED.get(which.title, which.high)
@@ -88,5 +89,6 @@ def _number_for(which: CronField, term: str, seed: str) -> str:
 
 
 def _hash(which: CronField, seed: str) -> int:
-    # The field's name is hashed too. Otherwise the minute and the hour would be correlated.
+    # The name of the cron field is hashed with the seed. Otherwise all fields would get the same hash, and the chosen
+    # minute and hour would be correlated.
     return int.from_bytes(blake2b(f"{which.title}/{seed}".encode(), digest_size=8).digest(), "big")

@@ -62,11 +62,13 @@ def _full_delay_ms(attempt: int, initial_ms: int, max_ms: int, multiplier: float
     one = 1 << _SCALE_BITS
     numerator, denominator = max(multiplier, 1.0).as_integer_ratio()
     factor = (numerator << _SCALE_BITS) // denominator
-    # Growth beyond this is cut off by max_ms anyway. Capping every product here keeps the numbers small.
+    # `enough` is the growth factor that takes the delay from initial_ms to max_ms. More growth would not change the
+    # result, so every product is capped at it, which keeps the integers small.
     enough = (max_ms << _SCALE_BITS) // initial_ms + 1
     growth = one
     exponent = max(attempt, 1) - 1
-    # Exponentiation by squaring needs fourteen rounds for attempt 10,000.
+    # The loop raises the multiplier to the power `attempt - 1` by repeated squaring, so even attempt 10,000 needs only
+    # fourteen rounds.
     while exponent and growth < enough:
         if exponent & 1:
             growth = min(growth * factor >> _SCALE_BITS, enough)

@@ -219,8 +219,8 @@ class TickSearch:
             if year - self._year > _MAX_YEARS_WITHOUT_TICK:
                 return
             start_s, end_s = year_bounds_s(year)
-            # UTC offsets are less than a day. A year without a matching day is skipped without loading the zone's
-            # rules.
+            # A year in which the expression matches no day is skipped without loading the zone's rules. The year is
+            # widened by a day at each end for this test, which covers every possible UTC offset.
             if next(self._wall_times(cron, start_s - DAY_S, end_s + DAY_S), None) is None:
                 continue
             yield from (

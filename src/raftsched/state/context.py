@@ -195,7 +195,7 @@ def grouped(labels: Sequence[L], items: Sequence[T]) -> Iterable[tuple[L, Sequen
 def check_column(column: bytes, field: str, *, count: int | None = None) -> None:
     """Raises InvalidField unless the column holds whole 8-byte numbers, `count` of them if that is given."""
     if len(column) % keys.ID_BYTES:
-        raise InvalidField("is not a column of 8-byte numbers", field=field)
+        raise InvalidField("must be a sequence of 8-byte numbers, but its length is not a multiple of 8", field=field)
     if count is not None and len(column) != count * keys.ID_BYTES:
         raise InvalidField(f"has {len(column) // keys.ID_BYTES} numbers; expected {count}", field=field)
 
@@ -205,10 +205,10 @@ def check_time_column(column: bytes, field: str, count: int) -> None:
     check_column(column, field, count=count)
     # A valid timestamp is below 2**48, so its two leading bytes are zero.
     if any(column[at :: keys.ID_BYTES].count(0) != count for at in (0, 1)):
-        raise InvalidField("holds a number that is not a time", field=field)
+        raise InvalidField(f"must contain only times of 0–{keys.MAX_MS - 1:,} ms since 1970", field=field)
 
 
 def check_time(value_ms: int, field: str) -> None:
     """Raises InvalidField unless the number is a timestamp that the store's keys can hold."""
     if not 0 <= value_ms < keys.MAX_MS:
-        raise InvalidField("is not a time", field=field)
+        raise InvalidField(f"must be 0–{keys.MAX_MS - 1:,} ms since 1970", field=field)

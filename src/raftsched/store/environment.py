@@ -380,8 +380,8 @@ class Store:
                     return
         with lmdb.Environment(
             str(path),
-            # The copied rows need no more space than `used_bytes`. The copy is written in many commits, and the rest of
-            # the map is for the pages that these commits free.
+            # LMDB's `map_size` limits the size of the copy. Its rows need no more than `used_bytes`. It is written in
+            # many commits, so the limit also allows for the pages that these commits free.
             map_size=2 * view.used_bytes + (1 << 30),
             subdir=False,
             lock=False,

@@ -29,7 +29,7 @@ def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) ->
     try:
         message = AlertRule.FromString(command.rule)
     except DecodeError:
-        raise InvalidField("cannot be read", field="rule") from None
+        raise InvalidField("is not a serialized AlertRule message", field="rule") from None
     alerts.check_rule(message)
     index, key = context.alerts, alert_rows.rule(message.namespace, message.name)
     before = index.rules.get(key)
@@ -132,7 +132,11 @@ def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> D
     """
     for alert in command.raised:
         if len(alert.namespace + alert.handler + alert.queue) > limits.NAMESPACE_MAX_LENGTH + limits.QUEUE_MAX_LENGTH:
-            raise InvalidField("holds a name that is too long", field="raised")
+            raise InvalidField(
+                "an alert's namespace, handler and queue may have at most "
+                f"{limits.NAMESPACE_MAX_LENGTH + limits.QUEUE_MAX_LENGTH} characters together",
+                field="raised",
+            )
     decided_index = int.from_bytes(context.writer.get(context.tables.alerts, alert_rows.DECIDED) or b"")
     if command.seen_index < decided_index or command.seen_term != context.state.applied_term:
         return Done()

@@ -114,17 +114,23 @@ def _check(command: command_pb2.CreateBackfill) -> tuple[int, ...]:
     check_time_column(command.ticks_ms, "ticks_ms", len(command.ticks_ms) // keys.ID_BYTES)
     ticks_ms = id_columns.unpack_ids(command.ticks_ms)
     if not 1 <= len(ticks_ms) <= limits.BACKFILL_MAX_TICKS:
-        raise InvalidField(f"holds {len(ticks_ms)} times", field="ticks_ms")
+        raise InvalidField(
+            f"has {len(ticks_ms)} ticks; a backfill takes 1–{limits.BACKFILL_MAX_TICKS:,}", field="ticks_ms"
+        )
     job_checks.check_ticks(ticks_ms, "ticks_ms", after_ms=-1)
     if (
         not command.start_ms <= ticks_ms[0] <= ticks_ms[-1] < command.end_ms < job_checks.MAX_DUE_MS
         or command.start_ms < 0
     ):
-        raise InvalidField("is not the range of the times", field="start_ms")
+        raise InvalidField(
+            "start and end must be valid times, with every tick at or after start and before end", field="start_ms"
+        )
     if not limits.BACKFILL_INTERVAL_MIN_MS <= command.interval_ms <= limits.BACKFILL_INTERVAL_MAX_MS:
-        raise InvalidField("is out of range", field="interval_ms")
+        raise InvalidField(
+            f"must be {limits.BACKFILL_INTERVAL_MIN_MS:,}–{limits.BACKFILL_INTERVAL_MAX_MS:,} ms", field="interval_ms"
+        )
     if len(command.key) > limits.REQUEST_ID_MAX_LENGTH:
-        raise InvalidField("is too long", field="request_id")
+        raise InvalidField(f"must be at most {limits.REQUEST_ID_MAX_LENGTH} characters", field="request_id")
     return ticks_ms
 
 
@@ -132,7 +138,7 @@ def _decode_profile(serialized: bytes) -> command_pb2.Profile:
     try:
         return command_pb2.Profile.FromString(serialized)
     except DecodeError:
-        raise InvalidField("cannot be read", field="profile") from None
+        raise InvalidField("is not a serialized Profile message (the job's settings)", field="profile") from None
 
 
 def _check_job(
@@ -157,12 +163,17 @@ def _check_job(
             f"backfill {running} of the job is still running; only one can run at a time", job=str(command.job)
         )
     if last_ms >= undecided_from_ms(context, job_row):
-        raise InvalidField("includes ticks that the job's schedule has not run or skipped yet", field="end")
+        raise InvalidField(
+            "includes ticks that the job's schedule has not run or skipped yet; choose an earlier end", field="end"
+        )
     expected = command_pb2.Profile()
     expected.CopyFrom(context.catalog.profile(job_row[rows.JOB_PROFILE]).message)
     expected.priority = profile.priority
     if profile != expected or profile.priority > limits.PRIORITY_MAX:
-        raise InvalidField("must equal the job's profile, except for the priority", field="profile")
+        raise InvalidField(
+            f"must equal the job's current settings, except for the priority, which may be 0–{limits.PRIORITY_MAX}",
+            field="profile",
+        )
     context.catalog.check_capacity([command.profile])
 
 

@@ -280,11 +280,13 @@ def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAct
     try:
         asked = bulk_pb2.BulkAction.FromString(command.action)
     except DecodeError:
-        raise InvalidField("cannot be read", field="action") from None
+        raise InvalidField("is not a serialized BulkAction message", field="action") from None
     if asked.kind not in _ACTIONS:
-        raise InvalidField("is unknown", field="action.kind")
+        raise InvalidField(
+            "must be a value of BulkKind that names an action, such as CANCEL_EXECUTIONS", field="action.kind"
+        )
     if len(asked.note) > limits.PAUSE_NOTE_MAX_LENGTH:
-        raise InvalidField("is too long", field="action.note")
+        raise InvalidField(f"must be at most {limits.PAUSE_NOTE_MAX_LENGTH} characters", field="action.note")
     if len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
         raise InvalidField(f"is not {idempotency_keys.FINGERPRINT_BYTES} bytes", field="fingerprint")
     return asked

@@ -57,16 +57,19 @@ def _decode_and_check(serialized: bytes) -> calendar_pb2.Calendar:
     try:
         calendar = calendar_pb2.Calendar.FromString(serialized)
     except DecodeError:
-        raise InvalidField("cannot be read", field="calendar") from None
+        raise InvalidField("is not a serialized Calendar message", field="calendar") from None
     if not calendar.namespace or not calendar.name:
-        raise InvalidField("has no name", field="calendar.name")
+        raise InvalidField("a calendar needs both a namespace and a name", field="calendar.name")
     if len(keys.calendar(calendar.namespace, calendar.name)) > keys.MAX_KEY_BYTES:
-        raise InvalidField("is too long", field="calendar.name")
+        raise InvalidField("is too long; shorten the name or the namespace", field="calendar.name")
     if len(calendar.dates) > limits.CALENDAR_DATES_MAX or len(calendar.windows) > limits.CALENDAR_WINDOWS_MAX:
-        raise InvalidField("holds too many dates or windows", field="calendar")
+        raise InvalidField(
+            f"may have at most {limits.CALENDAR_DATES_MAX:,} dates and {limits.CALENDAR_WINDOWS_MAX:,} windows",
+            field="calendar",
+        )
     for number, text in enumerate(calendar.dates):
         try:
             day_number(text)
         except ValueError:
-            raise InvalidField("is not a date", field=f"calendar.dates[{number}]") from None
+            raise InvalidField("is not a date; write YYYY-MM-DD", field=f"calendar.dates[{number}]") from None
     return calendar

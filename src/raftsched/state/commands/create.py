@@ -54,7 +54,7 @@ def apply_create_jobs(
     jobs = _jobs_of(context, command, profiles)
     count = len(jobs.profiles)
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
-        raise InvalidField(f"holds {count} jobs", field="jobs")
+        raise InvalidField(f"has {count} jobs; one call takes 1–{limits.BATCH_MAX_JOBS:,}", field="jobs")
     names = check_jobs(context, jobs, command, profiles, replaced)
     plan = new_edges.check(context, command, profiles, removed)
     workflows.check(command)
@@ -83,7 +83,7 @@ def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: P
     if command.jobs or context.level < levels.LEVEL_2:
         return columns(command)
     if any(profile.dependency_rule for profile in profiles):
-        raise InvalidField("holds jobs that depend on others", field="packed")
+        raise InvalidField("cannot contain jobs with upstreams; list those in the field `jobs`", field="packed")
     return packed_columns(command)
 
 

@@ -27,17 +27,20 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     create = command.create
     count = len(create.jobs)
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
-        raise InvalidField(f"holds {count} jobs", field="create.jobs")
+        raise InvalidField(f"has {count} jobs; one call takes 1–{limits.BATCH_MAX_JOBS:,}", field="create.jobs")
     for field, size in (("keys", keys.IDEMPOTENCY_BYTES), ("fingerprints", idempotency_keys.FINGERPRINT_BYTES)):
         if len(getattr(command, field)) != count * size:
             raise InvalidField(f"is not {size} bytes for each job", field=field)
     profiles = check_profiles(create)
     jobs = columns(create)
     if create.schedules or create.nodes or create.key or any(jobs.names):
-        raise InvalidField("holds more than plain one-offs", field="create")
+        raise InvalidField(
+            "must contain only one-off jobs without names, and no workflow or idempotency key for the whole batch",
+            field="create",
+        )
     check_jobs(context, jobs, create, profiles)
     if new_edges.check(context, create, profiles) is not None:
-        raise InvalidField("holds jobs that depend on others", field="create")
+        raise InvalidField("must contain only jobs without upstreams", field="create")
 
     request_keys = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)

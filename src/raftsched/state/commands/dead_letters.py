@@ -63,7 +63,9 @@ def _requested_keys(executions: bytes) -> list[bytes]:
     check_column(executions, "execution_ids")
     asked = id_columns.split_ids(executions)
     if not 1 <= len(asked) <= REPLAY_MAX_EXECUTIONS:
-        raise InvalidField(f"holds {len(asked)} executions", field="execution_ids")
+        raise InvalidField(
+            f"has {len(asked)} executions; one call takes 1–{REPLAY_MAX_EXECUTIONS:,}", field="execution_ids"
+        )
     return asked
 
 

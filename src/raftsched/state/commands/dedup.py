@@ -47,9 +47,9 @@ class _Changes:
     def claim(self, command: command_pb2.ClaimKey, row_key: bytes) -> KeyClaimed:
         context, execution, token, keep_ms = self._context, command.execution, command.token, command.keep_ms
         if not 1 <= len(command.key) <= limits.DEDUP_KEY_MAX_LENGTH:
-            raise InvalidField("is empty or too long", field="key")
+            raise InvalidField(f"must be 1–{limits.DEDUP_KEY_MAX_LENGTH} characters", field="key")
         if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
-            raise InvalidField("is out of range", field="keep")
+            raise InvalidField(f"must be {limits.DEDUP_KEEP_MIN_MS:,}–{limits.DEDUP_KEEP_MAX_MS:,} ms", field="keep")
         if self._tokens.get(execution) != token:
             raise LeaseOver(execution_id=str(execution))
         found = self.changed.get(row_key) or self.stored.get(row_key)
@@ -92,7 +92,9 @@ def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) ->
     completed key never changes.
     """
     if len(command.completions) + len(command.claims) > limits.DEDUP_BULK_MAX_REQUESTS:
-        raise InvalidField("are too many", field="claims")
+        raise InvalidField(
+            f"one call takes at most {limits.DEDUP_BULK_MAX_REQUESTS:,} claims and completions together", field="claims"
+        )
     completions, claims = command.completions[:], command.claims[:]
     changes = _Changes(context, completions, claims)
     results: list[Done | KeyClaimed | Rejected] = []

@@ -51,7 +51,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
     ):
         if execution_row[_STATUS] in _LEASED_STATES:
             raise JobStateForbids(
-                "an execution of the job is leased or running",
+                "an execution of the job is leased or running; cancel it or wait for it to finish",
                 job=str(command.job),
                 execution=str(keys.unpack_id(execution_key)),
             )

@@ -102,20 +102,31 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
 def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
     declared = change.declaration
     if not declared.kind or declared.kind not in apply_pb2.ResourceKind.values():
-        raise InvalidField("is not a kind of resource", field="kind")
+        raise InvalidField("must be a value of ResourceKind other than UNSPECIFIED", field="kind")
     if declared.count > limits.WORKFLOW_MAX_NODES or declared.id + declared.count > context.state.jobs + 1:
-        raise InvalidField("is not a range of jobs", field="count")
+        raise InvalidField(
+            f"must be at most {limits.WORKFLOW_MAX_NODES:,}, and cover only job ids that have been assigned",
+            field="count",
+        )
     if change.create.HasField("packed"):
-        raise InvalidField("must not contain packed jobs", field="create")
+        raise InvalidField("must list its jobs in the field `jobs`, not in `packed`", field="create")
     if declared.remembered > context.state.jobs or change.create.key or (change.updates and change.WhichOneof("op")):
-        raise InvalidField("is not a planned change", field="ensure")
+        raise InvalidField(
+            "must refer only to job ids that have been assigned, have no idempotency key in `create`, and "
+            "not combine `updates` with another operation",
+            field="ensure",
+        )
     if len({one.job for one in change.updates}) < len(change.updates) or any(
         one.changes_name for one in change.updates
     ):
-        raise InvalidField("names a job twice, or renames one", field="updates")
+        raise InvalidField("must name each job only once, and rename none", field="updates")
     for paused in change.pauses:
         if paused.job >= len(change.create.jobs) or len(paused.note) > limits.PAUSE_NOTE_MAX_LENGTH:
-            raise InvalidField("is not the pause of a new job", field="pauses")
+            raise InvalidField(
+                "must each name a job that this change creates, with a note of at most "
+                f"{limits.PAUSE_NOTE_MAX_LENGTH} characters",
+                field="pauses",
+            )
 
 
 def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) -> Sequence[int]:

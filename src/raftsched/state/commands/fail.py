@@ -118,23 +118,31 @@ def _release_missing_handlers(
 
 def _check_failure(failure: command_pb2.FailedExecution | command_pb2.FailedBlock, field: str) -> None:
     if not 0 <= failure.retry_after_ms <= limits.BACKOFF_MAX_MS:
-        raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
+        raise InvalidField(f"must be 0–{limits.BACKOFF_MAX_MS:,} ms", field=f"{field}.retry_after_ms")
     is_snooze = isinstance(failure, command_pb2.FailedExecution) and failure.snooze
     if is_snooze and (failure.permanent or not failure.retry_after_ms):
         raise InvalidField("requires retry_after_ms, and cannot be combined with permanent", field=f"{field}.snooze")
     if len(failure.error_classes) > limits.ERROR_CLASSES_MAX_COUNT or any(
         len(name) > limits.ERROR_CLASS_MAX_LENGTH for name in failure.error_classes
     ):
-        raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
+        raise InvalidField(
+            f"may have at most {limits.ERROR_CLASSES_MAX_COUNT} names of at most "
+            f"{limits.ERROR_CLASS_MAX_LENGTH} characters each",
+            field=f"{field}.error_classes",
+        )
 
 
 def _check_block(block: command_pb2.FailedBlock, field: str) -> None:
     check_column(block.executions, f"{field}.executions")
     asked = id_columns.unpack_ids(block.executions)
     if list(asked) != sorted(set(asked)):
-        raise InvalidField("must ascend", field=f"{field}.executions")
+        raise InvalidField("must be execution ids in ascending order, without duplicates", field=f"{field}.executions")
     check_time_column(block.started_ms, f"{field}.started_ms", len(asked))
     check_time_column(block.ended_ms, f"{field}.ended_ms", len(asked))
     if not similar_texts.is_valid(block.errors, len(asked), limits.ERROR_MAX_BYTES):
-        raise InvalidField(f"is not a column of {len(asked)} error texts", field=f"{field}.errors")
+        raise InvalidField(
+            f"must encode {len(asked)} error texts, one for each execution, of at most "
+            f"{limits.ERROR_MAX_BYTES:,} bytes each",
+            field=f"{field}.errors",
+        )
     _check_failure(block, field)

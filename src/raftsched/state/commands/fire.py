@@ -105,8 +105,8 @@ def fire_with(
     if taken.jobs:
         fire_jobs(context, taken, batch)
     _write(context, batch)
-    # The batch has assigned its execution ids already, so it is written first. The calls below may create further
-    # executions, which take the following ids.
+    # The jobs that fired as one batch already have their execution ids, so that batch had to be written first. Handling
+    # the retries and the jobs that fire singly may create further executions, which take the following ids.
     if taken.retries:
         make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0
@@ -125,7 +125,9 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     Ignores keys that are missing or not due.
     """
     if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
-        raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
+        raise InvalidField(
+            f"must be at most {MAX_FIRED} keys of due jobs or retries, of {keys.DUE_BYTES} bytes each", field="ahead"
+        )
     end = keys.pack_id(context.now_ms + 1)
     named = [key for key in id_columns.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
     kinds = due.remove_named(context, named)

@@ -15,7 +15,7 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
     Raises InvalidField.
     """
     if not 0 <= command.session_grace_ms <= limits.HOUR_MS:
-        raise InvalidField("is out of range", field="session_grace_ms")
+        raise InvalidField(f"must be 0–{limits.HOUR_MS:,} ms", field="session_grace_ms")
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
     if context.level >= levels.LEVEL_2:
@@ -34,7 +34,7 @@ def apply_membership(context: ApplyContext, content: bytes) -> None:
 def apply_assign_shards(context: ApplyContext, command: command_pb2.AssignShards) -> Done:
     """Stores which node fires each shard of the due index. Raises InvalidField."""
     if len(command.owners) != keys.SHARDS:
-        raise InvalidField(f"does not name {keys.SHARDS} owners", field="owners")
+        raise InvalidField(f"must name one node for each of the {keys.SHARDS} shards", field="owners")
     owners = tuple(command.owners)
     if owners != context.shard_owners:
         context.shard_owners = owners

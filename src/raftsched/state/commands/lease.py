@@ -58,8 +58,9 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
             found = _take(context, command, ready, asked, min(command.limit, max_size))
             if not found:
                 break
-            # If every taken execution had to be ended, the loop takes more. A concurrency limit may admit only one at a
-            # time, so each ended execution would otherwise cost a whole command.
+            # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
+            # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each
+            # ended execution would otherwise cost a whole command.
             taken = _startable(context, found)
     if not taken:
         return nothing

@@ -86,7 +86,7 @@ def _check(command: command_pb2.PutLimit) -> None:
     if command.burst and not command.rate:
         raise InvalidField("means nothing without a rate", field="limit.burst")
     if command.weight and command.scope != limit_pb2.LIMIT_SCOPE_TENANT:
-        raise InvalidField("only tenants are served by weight", field="limit.weight")
+        raise InvalidField("can be set only for a tenant", field="limit.weight")
     if not (command.concurrency or command.rate or command.weight):
         raise InvalidField("limits nothing; set concurrency, a rate, or a tenant's weight", field="limit")
 
@@ -95,7 +95,7 @@ def _check_name(scope: int, name: str) -> None:
     if scope not in _SCOPES:
         raise InvalidField("must be QUEUE, TENANT or HANDLER", field="limit.scope")
     if not 1 <= len(name.encode()) <= keys.MAX_INTERNED_BYTES:
-        raise InvalidField("is empty or too long", field="limit.name")
+        raise InvalidField(f"must be 1–{keys.MAX_INTERNED_BYTES} bytes in UTF-8", field="limit.name")
 
 
 def _same(old: limit_rows.LimitRow, new: limit_rows.LimitRow) -> bool:

@@ -18,7 +18,7 @@ def apply_record_timings(context: ApplyContext, command: command_pb2.RecordTimin
     if len(command.queues) > MAX_QUEUES:
         raise InvalidField(f"holds more than {MAX_QUEUES} names", field="queues")
     if list(map(len, command.figures)) != [history_rows.FIGURES_BYTES] * len(command.queues):
-        raise InvalidField("must hold the figures of each queue", field="figures")
+        raise InvalidField(f"must have one value of {history_rows.FIGURES_BYTES} bytes for each queue", field="figures")
     batch_key = history_rows.batch_key(command.step_ms, command.batch)
     is_copy = context.writer.get(context.tables.queue_history, batch_key) is not None
     if not is_copy and command.step_ms in history_rows.kept_steps(context.now_ms):

@@ -82,7 +82,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     """Scans about `limit` rows and removes the expired ones. Raises InvalidField."""
     for name in ("age_ms", "request_id_age_ms"):
         if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
-            raise InvalidField("is out of range", field=name)
+            raise InvalidField(f"must be 0–{RETENTION_AGE_MAX_MS:,} ms", field=name)
     limit = min(command.limit, MAX_ROWS)
     defaults = _Defaults(command.age_ms, command.executions)
     removed = dedup.forget_expired(context, limit)
@@ -343,18 +343,20 @@ def _must_wait(
         if earlier_row is None:
             return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
         status = earlier_row[rows.EXECUTION_STATUS]
-        # A dead letter is stepped over. From level 3 on, so is every finished execution that is older than one that
-        # this check has already stepped over.
+        # The loop follows the job's executions from newer to older, and steps over those that need not delay the
+        # removal. A dead letter is one of them. From level 3 on, so is every finished execution that is older than one
+        # already stepped over.
         stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
         if not may_pass or not (stays or readers.need(before, earlier_row)):
             return True
         is_passing = context.level >= levels.LEVEL_3
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
-            # The position that an earlier pass saved is read only after the first step, because most checks end before
-            # it and would never use the position.
+            # An earlier retention pass may have saved how far back it got among these older executions. That position
+            # is read only after one execution has been stepped over, because most calls return before then.
             before = _saved_position(context, passed, execution_key) or before
-    # The chain is too long for one check. The position is saved, and the next pass continues from it.
+    # The job has more older executions than one call may examine. The position reached is saved for the next retention
+    # pass, and the expired execution stays until then.
     context.writer.put(context.tables.extras, passed, execution_key + before)
     return True
 

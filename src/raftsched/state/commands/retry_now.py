@@ -32,7 +32,7 @@ def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Ret
     NoRetryWaiting.
     """
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
-        raise InvalidField("is too long", field="request_id")
+        raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
     about = id_columns.pack_ids((command.job, command.execution))
     remembered = keys.digest_key((b"retry", b"", about, command.key.encode()))
     if (known := context.writer.get(context.tables.idempotency, remembered)) is not None:

@@ -38,7 +38,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     """
     check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
-        raise InvalidField("is out of range", field="omitted")
+        raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
     schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
     if schedule is None or schedule.every_ms or not (command.ticks_ms or command.final):
         return Done()

@@ -23,16 +23,18 @@ from raftsched.v1 import worker_pb2
 def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) -> SessionOpened:
     """Opens a session that expires after `ttl_ms` unless it is renewed. Raises InvalidField."""
     if not 1 <= len(command.worker) <= limits.WORKER_NAME_MAX_LENGTH:
-        raise InvalidField("is empty or too long", field="worker")
+        raise InvalidField(f"must be 1–{limits.WORKER_NAME_MAX_LENGTH} characters", field="worker")
     if not 1 <= len(command.queues) <= limits.SESSION_QUEUES_MAX:
-        raise InvalidField(f"holds {len(command.queues)} queues", field="queues")
+        raise InvalidField(
+            f"has {len(command.queues)} queues; a worker may serve 1–{limits.SESSION_QUEUES_MAX}", field="queues"
+        )
     if any(not 1 <= len(queue) <= limits.QUEUE_MAX_LENGTH for queue in command.queues):
-        raise InvalidField("holds a name that is empty or too long", field="queues")
+        raise InvalidField(f"each name must be 1–{limits.QUEUE_MAX_LENGTH} characters", field="queues")
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
-        raise InvalidField("is out of range", field="ttl_ms")
+        raise InvalidField(f"must be 1–{limits.DAY_MS:,} ms", field="ttl_ms")
     namespace = command.namespace if context.level >= levels.LEVEL_3 else ""
     if len(namespace) > limits.NAMESPACE_MAX_LENGTH:
-        raise InvalidField("is too long", field="namespace")
+        raise InvalidField(f"must be at most {limits.NAMESPACE_MAX_LENGTH} characters", field="namespace")
     context.state.sessions += 1
     session = context.state.sessions
     row = rows.SessionRow(
@@ -63,7 +65,11 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     if not command.handlers or any(
         not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
     ):
-        raise InvalidField("is empty, or holds an invalid handler name", field="handlers")
+        raise InvalidField(
+            f"must have at least one name, each of 1–{limits.HANDLER_MAX_LENGTH} characters and without a NUL "
+            "character",
+            field="handlers",
+        )
     before = context.worker_groups.row_of(command.session).handlers
     handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
     if len(handlers.names) > limits.SESSION_HANDLERS_MAX:
@@ -91,7 +97,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
     for number, renewal in enumerate(command.sessions):
         check_column(renewal.held_tokens, f"sessions[{number}].held_tokens")
     if not 0 <= command.grant_timeout_ms < keys.MAX_MS:
-        raise InvalidField("is out of range", field="grant_timeout_ms")
+        raise InvalidField(f"must be 0–{keys.MAX_MS - 1:,} ms", field="grant_timeout_ms")
     lost = []
     budget = Budget(context.writer)
     for renewal in command.sessions:

@@ -29,7 +29,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     if len(command.payload) > PAYLOAD_MAX_BYTES:
         raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
-        raise InvalidField("is too long", field="request_id")
+        raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
     job_key, job_row = job_lookup.find(context, command.job)
     remembered = keys.trigger(job_key, command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
@@ -40,7 +40,9 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
             raise IdempotencyConflict(field="request_id", job=str(command.job), execution=str(execution))
         return Triggered(execution, scheduled_for_ms, skipped=bool(skipped))
     if job_row[rows.JOB_STATE] in _FORBIDDEN_STATES:
-        raise JobStateForbids("a job that is cancelled or waits for others cannot be triggered", job=str(command.job))
+        raise JobStateForbids(
+            "a job that is cancelled or waits for upstream jobs cannot be triggered", job=str(command.job)
+        )
     retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))
@@ -77,7 +79,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     if context.level < levels.LEVEL_3 or not command.HasField("payload"):
         return None
     if len(command.content_type) > CONTENT_TYPE_MAX_LENGTH:
-        raise InvalidField("is too long", field="content_type")
+        raise InvalidField(f"must be at most {CONTENT_TYPE_MAX_LENGTH} characters", field="content_type")
     of_job = job_row[rows.JOB_PROFILE]
     if command.content_type in ("", context.catalog.profile(of_job).message.content_type):
         return of_job

@@ -51,8 +51,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     context.catalog.marks.note_reference_dropped()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     stays_paused = was_completed and changes_schedule and _is_paused_while_completed(context, job_key)
-    # A one-off job that stays one-off is exempt: it does not fire for its old time even if that is due, and only waits
-    # for the new time.
+    # Before the schedule changes, the old schedule's due ticks fire or are recorded as skipped. A one-off job that
+    # stays one-off is exempt: it does not fire for its old time even if that is due, and only waits for the new time.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         job_row = schedule_end.fire_due_ticks(context, job_key, job_row)
         schedule_end.skip_due_ticks(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
@@ -61,7 +61,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         schedule_end.leave_schedule(context, job_key, job_row)
         if not settings.schedules and context.level >= levels.LEVEL_3:
             backfills.cancel_running(context, job_key)
-    # Unfinished executions keep the old payload. That includes those just fired, which were due before the update.
+    # If the payload changes, each unfinished execution gets a copy of the old one. That includes the executions just
+    # fired for the old schedule, which were due before the update.
     for execution_key in _executions_using_job_payload(context, job_key, job_row) if command.changes_payload else ():
         overlap.set_own_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:
@@ -123,7 +124,9 @@ def check_payloads_kept(job: int, count: int) -> None:
     """Raises JobStateForbids if too many executions would need a copy of the old payload."""
     if count > KEEP_PAYLOADS:
         raise JobStateForbids(
-            f"more than {KEEP_PAYLOADS} unfinished executions still need the old payload", job=str(job)
+            f"more than {KEEP_PAYLOADS} unfinished executions still need the old payload; cancel some or wait "
+            "for them to finish",
+            job=str(job),
         )
 
 
@@ -143,7 +146,7 @@ def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.New
 def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJob) -> JobChanged:
     """Moves a one-off job that has not fired to a new time. Raises InvalidField, JobNotFound or JobStateForbids."""
     if not 0 <= command.due_ms < job_checks.MAX_DUE_MS:
-        raise InvalidField("is out of range", field="run_at")
+        raise InvalidField(f"must be 0–{job_checks.MAX_DUE_MS - 1:,} ms since 1970", field="run_at")
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] not in (
         rows.JOB_WAITING,
@@ -164,7 +167,9 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
 def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes) -> None:
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
-        raise InvalidField("is not one job with its profile", field="settings")
+        raise InvalidField(
+            "must describe exactly one job, with one set of settings and at most one schedule", field="settings"
+        )
     (message,) = job_checks.check_profiles(settings)
     for number, new in enumerate(settings.schedules):
         job_checks.check_schedule(context, number, new)
@@ -175,7 +180,11 @@ def _check(context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes
     if command.changes_schedule or command.changes_name:
         retired.refuse_new_work(context, job_key)
     if command.changes_schedule and state in _NO_SCHEDULE:
-        raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
+        raise JobStateForbids(
+            "the schedule of a one-off job that has fired, or of a job that waits for upstream jobs, cannot "
+            "be changed; create another job",
+            job=str(command.job),
+        )
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
     if command.changes_schedule and is_once == bool(settings.schedules) and _has_downstreams(context, job_key):
         raise JobStateForbids(

@@ -117,7 +117,9 @@ def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: 
     for job_key, job_row in roots.items():
         if not ignore_overlap and overlap.is_refused(context, job_key, job_row):
             raise OverlapRefused(
-                "A root of the workflow has not finished its last run.", job=str(keys.unpack_id(job_key))
+                "A step without upstreams has not finished the workflow's last run; wait for it, or set "
+                "ignore_overlap.",
+                job=str(keys.unpack_id(job_key)),
             )
         time_ms = trigger.free_time_ms(context, job_key, job_row, time_ms)
     cause = execution_pb2.EXECUTION_CAUSE_TRIGGER

@@ -257,7 +257,8 @@ class TickTables:
             self._need_ms[schedule.id] = need_ms
             heapq.heappush(self._needs, (need_ms, schedule.id))
             if len(self._needs) > 2 * len(self._need_ms):
-                # Only the leader calls `needs`, so on a follower nothing else would remove the stale items.
+                # The heap is rebuilt once more than half of its items are stale. Otherwise only `needs` removes stale
+                # items, and only the leader calls it, so the heap would keep growing on a follower.
                 self._needs = [(time_ms, number) for number, time_ms in self._need_ms.items()]
                 heapq.heapify(self._needs)
 

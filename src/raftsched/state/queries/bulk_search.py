@@ -148,7 +148,8 @@ def _oldest_first(
     while passed < action.newest_id and len(items) < limit and max_cost > 0:
         end = min(passed + width, action.newest_id)
         scan = _window(view, action, passed, end)
-        # The first window is read regardless of the budget, so that every step makes progress.
+        # The ids are scanned in ranges (windows). The first window is read even if that exceeds `max_cost`, so that
+        # every call makes progress.
         page = take(scan, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
         if page.next is not None and width > limit:
             break

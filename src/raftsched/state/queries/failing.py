@@ -77,8 +77,9 @@ def failing_jobs(view: View, now_ms: int) -> Failing:
             known.has_dead_letter |= _is_dead(execution_row)
         elif job not in jobs or not _is_dead(execution_row):
             jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
-    # The third search must read all ready executions, so a large backlog spends its budget even without failures. That
-    # alone does not make the result partial: a retry that it misses is found by the second search if it fails again.
+    # The search among PENDING, LEASED and RUNNING executions must read all ready executions, so a large backlog spends
+    # its budget even without failures. That alone does not make the result partial: a retry that it misses is found
+    # among the FAILED executions if it fails again.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(found)
     return Failing([job for job in jobs.values() if job is not None], is_partial, work)

@@ -36,8 +36,9 @@ def list_queues(
     """Returns up to `limit` queues whose names follow `after`. With `busy`, omits idle queues that are not paused."""
     start = max(prefix, after + "\0")
     without_jobs = (name for name in [*figures.live.pauses, *figures.live.worker_groups.queues] if name >= start)
-    # Only as many paused or served queues are taken as the page can examine, plus one to detect a next page. The number
-    # is doubled because a name may occur twice: once as paused and once as served.
+    # Queues that are paused or have workers are listed even without jobs. Only as many of their names are taken as the
+    # page can examine, plus one to detect a next page. The number is doubled because a queue that is paused and has
+    # workers occurs twice.
     merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
     items: list[QueueStats] = []
     examined = 0

@@ -53,8 +53,8 @@ def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
     ((_, profile),) = view.get_many(view.tables.profiles, [job_row[rows.JOB_PROFILE]])
     success_ms, awaited_ms = keys.unpack_pair(times)
     next_ms = job.scheduled_for_ms if job.state == rows.JOB_WAITING else 0
-    # `awaited_ms` was stored earlier. If the clock has been set back since, the job's next run may come before it, and
-    # is then the awaited time.
+    # `awaited_ms` is the stored scheduled time of the run whose success the job awaits. If the clock has been set back
+    # since it was stored, the job's next run may be earlier, and that run is then awaited instead.
     awaited_ms = min(filter(None, (awaited_ms, next_ms)), default=0)
     namespace = decode_profile(job.profile, profile).message.namespace
     return WatchedJob(keys.unpack_id(job_key), namespace, job.name, success_ms, next_ms, awaited_ms)

@@ -182,8 +182,8 @@ class Graph:
         return cells | dict.fromkeys(pending_among(self.view, node.job, unrun) if unrun else (), pending)
 
     def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
-        # A root's executions are found through their linked list. Those of a dependent job are all in a separate index
-        # by scheduled time, so its list is not scanned, which 0 requests.
+        # The executions of a root (a step without upstreams) are found by following their links back from the newest.
+        # Those of a dependent job are all in an index by scheduled time, so it gets `chain` 0, which follows no links.
         chain = self.roots[job].last_execution if job in self.roots else 0
         position: OccurrencePosition | None = OccurrencePosition(before_ms, chain)
         while position is not None:

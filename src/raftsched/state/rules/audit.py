@@ -124,7 +124,8 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
             try:
                 first = find_workflow(context.writer, operation.workflow)
             except WorkflowNotFound:
-                # The command decides whether this is a duplicate request or an error.
+                # The workflow does not exist, so there are no jobs to record. The operation itself then decides whether
+                # this is a repeated request or an error.
                 return []
             return range(first, first + (workflow_size(context.writer, first) or 0))
         case command_pb2.Ensure():

@@ -34,7 +34,8 @@ def find_before(context: ApplyContext, table: lmdb._Database, end: bytes, limit:
         for key in cursor.iternext(values=False):
             if len(found) == limit or key >= end:
                 break
-            # A data row's hash may happen to sort among the index rows, so the key's length decides.
+            # The table also has data rows, whose keys are hashes and may sort among the index rows. Only the length of
+            # the key distinguishes an index row.
             if len(key) == keys.TIMED_KEY_BYTES:
                 found.append(key)
     return found
@@ -48,6 +49,7 @@ def oldest_ms(context: ApplyContext, table: lmdb._Database) -> int | None:
             if len(key) == keys.TIMED_KEY_BYTES:
                 return keys.unpack_id(key[: keys.ID_BYTES])
             if not key.startswith(b"\0\0"):
-                # Times are below 2**48, so every index key starts with two zero bytes, and none can follow this key.
+                # An index key starts with an 8-byte time below 2**48, and so with two zero bytes. This key does not, so
+                # no index row can follow it.
                 break
     return None

@@ -150,7 +150,8 @@ class ReadyLanes:
         ranges: list[tuple[bytes, int, int]] = []
         for priority, found in groupby(lanes, priority_of):
             alike = list(found)
-            # `ready_ms` is 0 exactly at level 1, so its test keeps mixed ranges out of that level.
+            # Executions that often alternate between lanes are stored as one mixed range. Level 1 has no mixed ranges,
+            # and is the only level at which `ready_ms` is 0.
             if ready_ms and self._mixed.has_capacity and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
                 self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))

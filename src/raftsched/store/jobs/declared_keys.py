@@ -15,7 +15,7 @@ REMEMBERED = b"R"
 # (prefix, profile u32, job u64) -> the key of a retirement that waits for an execution of that job and profile.
 AWAITED_EXECUTIONS = b"P"
 # (prefix, declaration key, id of the job or workflow u64) -> empty. Exists while that job or workflow, which had the
-# declared name, is retiring. From level 3 on.
+# declared name, is retiring. These rows exist from level 3 on.
 RETIRING = b"L"
 # The prefix of all workflow operations, including retirements.
 OPERATIONS = b"W"
@@ -95,7 +95,7 @@ def retired_steps(key: bytes) -> bytes:
 
     A step may have a *job name*, unique in its namespace, besides its step name in the workflow. Each row's key
     continues with a step's job key, and its value is the RETIRING key of the step's workflow. The row stays for as long
-    as the step. From level 3 on.
+    as the step. These rows exist from level 3 on.
     """
     return b"S" + key
 

@@ -50,7 +50,7 @@ class Ended(IntEnum):
     FAILED = 2
     SKIPPED = 3
     # The upstream skipped the tick, and has neither an execution nor an instance for it, so a backfill may still run
-    # it. It counts like SKIPPED. From level 3 on.
+    # it. It counts like SKIPPED. This value exists from level 3 on.
     EXCLUDED = 4
 
 
@@ -100,10 +100,10 @@ class WorkKind(IntEnum):
     # The occurrence of an instance of `job` has left the overlap queue: it became `execution`, or was skipped (0).
     LEFT_QUEUE = 7
     # Apply an action, such as a pause, to further steps of the workflow `job`. `execution` has the token that
-    # identifies the action (declared_keys.operation). From level 2 on.
+    # identifies the action (declared_keys.operation). This kind of item exists from level 2 on.
     WORKFLOW_OPERATION = 8
     # Notify the downstreams of `job` that it may have skipped the ticks from `instance` to `opens_ms`; see
-    # Ended.EXCLUDED. From level 3 on.
+    # Ended.EXCLUDED. This kind of item exists from level 3 on.
     EXCLUDED = 9
     # Continue the scan, after the upgrade to level 3, that finds the workflows which were paused at an earlier level
     # and pauses them again by the rules of level 3. It resumes below the id `resume_after`.

@@ -11,7 +11,8 @@ _REFUSED = struct.Struct(">QIQ")
 
 # The format number (u32), which implies the level; see formats.py.
 META_FORMAT = b"format"
-# The first release that supports the current level. An older node names it when it refuses to start. From level 2 on.
+# The first release that supports the current level. An older node names it when it refuses to start. The row exists
+# from level 2 on.
 META_LEVEL_RELEASE = b"level_release"
 # The id (u64) of the last job created at level 1. It is written at the upgrade to level 2, if there is such a job.
 META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
@@ -61,7 +62,7 @@ META_REMOVED = b"removed_executions"
 META_BACKFILLS = b"backfills"
 # Prefix, then a grant's name: the grant, as the serialized internal.v1.PutGrant command that set it. From level 3 on.
 META_GRANT = b"grant/"
-# A value of raftsched.v1.AccessMode (u8); absent means open. From level 3 on.
+# A value of raftsched.v1.AccessMode (u8); absent means open. The row can exist from level 3 on.
 META_ACCESS_MODE = b"access_mode"
 # Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.
 META_SESSION_NAMESPACE = b"session_namespace"

@@ -109,8 +109,9 @@ def _as_json(source: Source) -> bytes:
 
 def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:
     numbers, jobs, executions = [id_columns.unpack_ids(_widened(column)) for column in columns]
-    # `_narrowed` packs a column of only zeros as an empty one, which would lose the length of `numbers`. That cannot
-    # happen: there are at least two sources, so some number is not 0.
+    # `numbers` has, for each event, the position of its source in `names`. A column of only zeros is stored as an empty
+    # one, which would lose the number of events. That cannot happen here: there are at least two sources, so some
+    # position is not 0.
     for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
         its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges(picked(executions, places)))))
         yield Section(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_ranges)

@@ -74,8 +74,8 @@ def _flag_future_ticks(context: ApplyContext, job_key: bytes) -> bool:
             break
         execution_key = keys.pack_id(rewind.scan_at)
         execution_row = context.executions.get(execution_key)
-        # A command's work is limited by its count of written rows. This read costs as much as a write, so it is counted
-        # too.
+        # A command's work is limited by its count of written rows. Reading an execution costs as much as a write, so it
+        # is counted too.
         context.writer.written_rows += 1
         if execution_row is None:
             rewind.earliest_ms = 0

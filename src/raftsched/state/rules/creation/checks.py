@@ -57,16 +57,19 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     try:
         profile = command_pb2.Profile.FromString(data)
     except DecodeError:
-        raise InvalidField("cannot be read", field="") from None
+        raise InvalidField("is not a serialized Profile message (a job's settings)", field="") from None
     tenant, key = profile.tenant, profile.concurrency_key
     profile.tenant = profile.concurrency_key = ""
     common = _valid_common(profile.SerializeToString())
     if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
-        raise InvalidField("is too long", field=".tenant")
+        raise InvalidField(f"must be at most {keys.MAX_INTERNED_BYTES} bytes in UTF-8", field=".tenant")
     # The concurrency key is stored as one string with the namespace and a separator byte, and the limit applies to that
     # string.
     if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
-        raise InvalidField("is too long", field=".concurrency_key")
+        raise InvalidField(
+            f"must be at most {keys.MAX_INTERNED_BYTES - 1} bytes in UTF-8, together with the namespace",
+            field=".concurrency_key",
+        )
     if bool(key) != bool(profile.concurrency_limit):
         raise InvalidField("must be set together with concurrency_limit", field=".concurrency_key")
     return common
@@ -78,7 +81,7 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
     profile = command_pb2.Profile.FromString(data)
     for name in ("namespace", "queue", "handler"):
         if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
-            raise InvalidField("is too long", field=f".{name}")
+            raise InvalidField(f"must be at most {keys.MAX_INTERNED_BYTES} bytes in UTF-8", field=f".{name}")
     if profile.jitter_around and not profile.jitter_ms:
         raise InvalidField("requires jitter_ms", field=".jitter_around")
     for name, low, high in (
@@ -103,7 +106,7 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
             raise InvalidField(f"must be from {low} to {high}", field=f".{name}")
     for name in ("multiplier", "backoff_jitter"):
         if not math.isfinite(getattr(profile, name)):
-            raise InvalidField("is not a number", field=f".{name}")
+            raise InvalidField("must be a finite number", field=f".{name}")
     for name, allowed in _POLICIES.items():
         if getattr(profile, name) not in allowed:
             raise InvalidField("is not a valid policy", field=f".{name}")
@@ -116,18 +119,20 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
     try:
         schedule = command_pb2.Schedule.FromString(new.schedule)
     except DecodeError:
-        raise InvalidField("cannot be read", field=field) from None
+        raise InvalidField("is not a serialized Schedule message", field=field) from None
     if bool(schedule.expression) == bool(schedule.every_ms):
         raise InvalidField("must have either an expression or an interval", field=field)
     if not 0 <= schedule.end_ms < MAX_DUE_MS:
-        raise InvalidField("is out of range", field=f"{field}.end_ms")
+        raise InvalidField(f"must be 0–{MAX_DUE_MS - 1:,} ms since 1970", field=f"{field}.end_ms")
     if schedule.expression:
         if not new.ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
             raise InvalidField("never fires", field=f"{field}.expression")
         check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)
     elif not limits.INTERVAL_MIN_MS <= schedule.every_ms <= limits.INTERVAL_MAX_MS:
-        raise InvalidField("is out of range", field=f"{field}.every_ms")
+        raise InvalidField(
+            f"must be {limits.INTERVAL_MIN_MS:,}–{limits.INTERVAL_MAX_MS:,} ms", field=f"{field}.every_ms"
+        )
 
 
 def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
@@ -135,7 +140,9 @@ def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
     previous_ms = after_ms
     for tick_ms in ticks_ms:
         if not previous_ms < tick_ms < MAX_DUE_MS:
-            raise InvalidField("does not ascend or is out of range", field=field)
+            raise InvalidField(
+                f"each tick must be later than the previous one, and below {MAX_DUE_MS:,} ms since 1970", field=field
+            )
         previous_ms = tick_ms
 
 

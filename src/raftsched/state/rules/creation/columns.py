@@ -69,7 +69,10 @@ def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
     packed = command.packed
     count = len(packed.profiles)
     if {len(packed.schedules), len(packed.due_ms), len(packed.names), len(packed.payloads)} != {count}:
-        raise InvalidField("has columns of different lengths", field="packed")
+        raise InvalidField(
+            "must have one value for each job in each of profiles, schedules, due_ms, names and payloads",
+            field="packed",
+        )
     return JobColumns(
         packed.profiles[:],
         packed.schedules[:],
@@ -84,23 +87,32 @@ def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
 def _labels_of_job(number: int, job: command_pb2.NewJob) -> bytes:
     labels = [*job.labels.items()]
     if any(len(key.encode()) > _LABEL_MAX_BYTES or len(value.encode()) > _VALUE_MAX_BYTES for key, value in labels):
-        raise InvalidField("is too long", field=f"jobs[{number}].labels")
+        raise InvalidField(
+            f"a label's key may have at most {_LABEL_MAX_BYTES} bytes, and its value {_VALUE_MAX_BYTES}",
+            field=f"jobs[{number}].labels",
+        )
     return rows.pack_job_tail("", labels)
 
 
 def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:
     if any(one.key >= following.key for one, following in pairwise(label_columns)):
-        raise InvalidField("do not ascend by key", field="packed.labels")
+        raise InvalidField("must be sorted by key, without duplicates", field="packed.labels")
     labels = [b""] * count
     for column in label_columns:
         key, numbers, texts = column.key.encode(), column.jobs[:], column.values[:]
         is_for_all = len(numbers) == count and numbers == list(range(count))
         if not 0 < len(texts) == len(numbers) or not (is_for_all or _are_jobs(numbers, count)):
-            raise InvalidField("do not give one value to each of their jobs", field="packed.labels")
+            raise InvalidField(
+                "each label must list one or more jobs of this request, and one value for each of them",
+                field="packed.labels",
+            )
         # A label often has the same value for all of its jobs. That value is then encoded only once.
         values = [*map(str.encode, texts[:1] if texts.count(texts[0]) == len(texts) else texts)]
         if len(key) > _LABEL_MAX_BYTES or max(map(len, values)) > _VALUE_MAX_BYTES:
-            raise InvalidField("are too long", field="packed.labels")
+            raise InvalidField(
+                f"a label's key may have at most {_LABEL_MAX_BYTES} bytes, and its value {_VALUE_MAX_BYTES}",
+                field="packed.labels",
+            )
         packed = rows.pack_labels(key, values) * (len(texts) // len(values))
         if is_for_all:
             labels = list(map(add, labels, packed))

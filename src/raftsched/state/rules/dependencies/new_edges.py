@@ -154,7 +154,9 @@ def _edges(
         if len(set(ids)) != len(ids) or len(set(positions)) != len(positions):
             raise InvalidField("names a job twice", field=f"{where}.job_ids")
         if positions and max(positions) >= count:
-            raise InvalidField("is not one of the jobs", field=f"{where}.upstream_positions")
+            raise InvalidField(
+                f"must be positions of jobs in this request, 0–{count - 1}", field=f"{where}.upstream_positions"
+            )
         if len(ids) + len(positions) > limits.UPSTREAMS_MAX_COUNT:
             raise InvalidField(
                 f"has {len(ids) + len(positions)} upstreams; at most {limits.UPSTREAMS_MAX_COUNT} are allowed",

@@ -3,7 +3,7 @@
 Each success arrives as an item of the dependency work queue (work_queue.py). This module handles only the common case,
 in which no upstream has failed and no pause or overlap policy interferes. It returns the other items to the head of the
 queue, for instances.py. Successes can therefore be counted out of order, but only within a batch that was reported
-together. From level 2 on.
+together. This module is used from level 2 on.
 """
 
 from collections.abc import Iterable, Sequence

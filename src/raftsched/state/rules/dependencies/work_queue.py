@@ -96,8 +96,9 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
         return
     kinds = list(grouped([not work.instance for work in items], items))
     if context.level >= levels.LEVEL_3:
-        # The successes of one-offs go first. One of them may be a replay that undoes a failure. Until it is counted, a
-        # downstream would skip each new tick because of that failure.
+        # The successes of one-off jobs are queued before those of recurring jobs. A one-off's success may be a replay
+        # that undoes its failure. Until that success is counted, a recurring downstream would skip each new tick
+        # because of the failure.
         kinds.sort(key=lambda kind: not kind[0])
     for _, alike in kinds:
         for first in range(0, len(alike), BATCH):

@@ -24,7 +24,10 @@ def check(command: command_pb2.CreateJobs) -> None:
     names: set[str] = set()
     for number, name in enumerate(command.nodes):
         if not name or len(name) > limits.NODE_NAME_MAX_LENGTH or name in names:
-            raise InvalidField("is empty, too long, or a duplicate", field=f"nodes[{number}].name")
+            raise InvalidField(
+                f"must be 1–{limits.NODE_NAME_MAX_LENGTH} characters, and unique in the workflow",
+                field=f"nodes[{number}].name",
+            )
         names.add(name)
 
 

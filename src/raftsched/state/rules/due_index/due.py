@@ -210,7 +210,8 @@ def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[Due
             read += takewhile(end.__gt__, islice(rows_beyond(cursor, last), size - len(read)))
         if not (waiting := {shard: read for shard, read in waiting.items() if read}):
             return
-        # Every shard has been read up to this position, so the rows up to it are safe to yield.
+        # `passed` becomes the (time, id) up to which every shard has been read. No unread row can sort before it, so
+        # the rows up to it can be yielded in order.
         passed = min((_order(read[-1]) for read in waiting.values() if len(read) == size), default=b"\xff")
         batch: list[DueRow] = []
         for read in waiting.values():
@@ -239,7 +240,7 @@ def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
     if cursor.set_range(first[0] if first is not None else start):
         for row in cursor.iternext():
             together = keys_of_row(row)
-            # The first row may be shared with keys before `start`.
+            # One row may store several keys, so the first row may begin with keys before `start`. These are dropped.
             found += together if together[0] >= start else together[bisect_left(together, start) :]
             if len(found) > limit or found[-1] >= end:
                 break

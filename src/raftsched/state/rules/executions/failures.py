@@ -122,8 +122,8 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
-    # This time, from which `max_elapsed` counts, is 0 until an attempt has failed or lost its lease. Snoozes before
-    # that are not limited.
+    # The retry setting `max_elapsed` counts from `first_began_ms`, which is 0 until an attempt has failed or lost its
+    # lease. Until then, `max_elapsed` does not limit snoozing.
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)

@@ -86,7 +86,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     context.writer.delete(context.tables.leases, key)
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token)
-        # The deadline is already gone if it has been reached.
+        # The row of the block's deadline may be missing, because it is deleted when that deadline is reached.
         context.writer.delete(context.tables.deadlines, deadline)
 
 

@@ -1,8 +1,8 @@
 """Chooses the profile (the interned job settings) with which a triggered or backfilled occurrence starts.
 
-Such an occurrence may wait in the overlap queue while its job is updated. It then starts with the job's current
-settings, except that a trigger keeps the content type of its payload, and a backfill keeps its priority. From level 3
-on.
+Such an occurrence may wait in the overlap queue while its job is updated. From level 3 on, it then starts with
+the job's current settings, except that a trigger keeps the content type of its payload, and a backfill keeps its
+priority. At lower levels, it starts with the profile with which it was requested.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -39,7 +39,8 @@ def retyped(context: ApplyContext, profile_key: bytes, content_type: str) -> byt
 
 
 def _interned(context: ApplyContext, serialized: bytes) -> bytes:
-    # No row refers to the new profile if the occurrence is skipped, so the sweep that deletes unused profiles must run.
+    # This stores a profile for one occurrence. If that occurrence is skipped, no row will refer to the profile, so the
+    # sweep that deletes unused profiles is requested.
     context.catalog.marks.note_reference_dropped()
     return keys.pack_small_id(context.catalog.intern_profile(serialized).id)
 

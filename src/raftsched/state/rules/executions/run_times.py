@@ -25,7 +25,8 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
     if context.level < levels.LEVEL_2:
         return started_ms, ended_ms
     now_ms = context.now_ms
-    # Just after a rewind of the clock, the lease time can be in the future.
+    # Just after a rewind of the clock, the time at which the execution was leased can be in the future. It then counts
+    # as now.
     leased_ms = min(leased_ms, now_ms)
     length_ms = min(max(0, ended_ms - started_ms), now_ms - leased_ms) if started_ms else 0
     ended_ms = min(max(ended_ms, leased_ms + length_ms), now_ms)

@@ -95,7 +95,8 @@ def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int
         elif len(kept) < len(column):
             writer.put(table, key, id_columns.pack_ids(kept))
         gone += len(column) - len(kept)
-        # The ticks from this chunk's start onwards have been handled. Only earlier ticks remain, for earlier chunks.
+        # The backfill's ticks are stored in sorted chunks, which the loop visits from the latest to the earliest. Only
+        # ticks before this chunk's start can still be in an unvisited chunk.
         first_ms = keys.unpack_id(key[-keys.ID_BYTES :])
         left = {tick_ms for tick_ms in left if tick_ms < first_ms}
     return gone

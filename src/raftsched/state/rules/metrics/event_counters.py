@@ -132,7 +132,8 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
 def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
     labels = source.handler, source.queue, outcome
     context.job_metrics.finished.of(labels, context.now_ms).add(count)
-    # A worker that reports no start time sends 0. The duration then seems to reach back to 1970, and is ignored.
+    # A worker that reports no start time sends 0, so the attempt seems to have run since 1970. A duration of half the
+    # time since 1970 or more is therefore not recorded.
     if 0 <= length_ms < context.now_ms // 2:
         context.job_metrics.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
         context.job_metrics.timings.durations.observe(source.queue, context.now_ms, length_ms, count)

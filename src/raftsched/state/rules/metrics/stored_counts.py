@@ -79,7 +79,8 @@ def _update_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, 
             context.writer.delete(context.tables.stored_counts, WATCHED + job_key)
         return
     success_ms, awaited_ms = keys.unpack_pair(before) if before is not None else (0, 0)
-    # An awaited time that has passed stays until an execution succeeds, so that the job shows as overdue.
+    # `awaited_ms` is the scheduled time of the run whose success the job awaits. Once it has passed, it stays until an
+    # execution succeeds, so that the job shows as overdue.
     if has_succeeded or not 0 < awaited_ms <= context.now_ms:
         has_time = job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
         awaited_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if has_time else 0

@@ -277,8 +277,9 @@ def _spawn(
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
             unfinished.track(context, job_key)
     elif was_unfinished:
-        # The policy SKIP normally checks only the job's newest execution. This occurrence ignored the policy, so two
-        # executions are now unfinished, and both must be listed.
+        # The overlap policy SKIP normally checks only the job's newest execution. This occurrence started in spite of
+        # the policy, so two executions are now unfinished. Both are added to the job's stored list of unfinished
+        # executions, so that later checks see the older one too.
         unfinished.track(context, job_key)
         unfinished.add(context, job_key, before)
         unfinished.add(context, job_key, execution_key)

@@ -110,8 +110,9 @@ def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    # The timer identifies its occurrence by the sequence number in the overlap queue. These numbers are reused, so this
-    # may be a later occurrence whose deadline has not passed.
+    # The start deadline's timer identifies its occurrence by `place`, the sequence number in the overlap queue. These
+    # numbers are reused, so the deadline is checked again: this may be a later occurrence, whose deadline has not
+    # passed.
     if has_passed(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, job_key, place)
         record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)

@@ -1,8 +1,8 @@
 """Replaces a job or workflow (the *predecessor*) with the *successor* that an `apply` has just created.
 
-From level 3 on. The predecessor's schedule ends at once. Its missed ticks, its unstarted instances and, if it is
-paused, its overlap queue move to the successor where possible, and are otherwise recorded as skipped. Its executions,
-its backfills and an unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
+This module is used from level 3 on. The predecessor's schedule ends at once. Its missed ticks, its unstarted instances
+and, if it is paused, its overlap queue move to the successor where possible, and are otherwise recorded as skipped. Its
+executions, its backfills and an unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
 
 A single job is treated as a workflow of one step, and a step's successor is the new step with the same step name. A
 *root* is a job without upstreams.

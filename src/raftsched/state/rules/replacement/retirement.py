@@ -45,7 +45,7 @@ _NOTE = "replaced or pruned"
 def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
     """Starts the retirement of the declared jobs. Until it ends, commands that use their name also affect them.
 
-    With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions. From level 3 on.
+    With `drops_unbegun` (used from level 3 on), the retirement does not wait for the roots' unstarted executions.
     """
     operation = command_pb2.WorkflowOperation(
         action=command_pb2.WORKFLOW_ACTION_RETIRE,
@@ -101,7 +101,8 @@ def suspend_if_busy(
         return False
     place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
-        # An earlier retirement of the same jobs is suspended here and will cancel them, so this one is redundant.
+        # An earlier retirement of the same jobs already waits for the same execution or job, and will cancel those jobs
+        # afterwards. This retirement is redundant, and is deleted.
         context.writer.delete(context.tables.declared, operation_queue.key_of(operation))
         return True
     operation.has_waited = True

@@ -57,7 +57,7 @@ def check(once: command_pb2.Once) -> None:
     if not 1 <= len(once.key) <= REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"is not 1–{REQUEST_ID_MAX_LENGTH} characters long", field="request_id")
     if len(once.about.encode()) > MAX_ABOUT_BYTES:
-        raise InvalidField("is too long", field="about")
+        raise InvalidField(f"must be at most {MAX_ABOUT_BYTES} bytes in UTF-8", field="about")
     if len(once.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
         raise InvalidField(f"is not {idempotency_keys.FINGERPRINT_BYTES} bytes", field="fingerprint")
 
@@ -68,5 +68,6 @@ def remember(context: ApplyContext, once: command_pb2.Once) -> None:
 
 
 def _key(once: command_pb2.Once) -> bytes:
-    # Other keys in the same table cannot collide with this one: they hash fewer parts, or start with another word.
+    # The table of request ids also has other kinds of keys. They cannot collide with this hash of four parts, because
+    # they hash fewer parts, or a first part other than "once".
     return keys.digest_key((b"once", b"", once.about.encode(), once.key.encode()))

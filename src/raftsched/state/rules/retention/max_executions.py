@@ -54,8 +54,9 @@ class CutoffFinder:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
         cutoff, newest_seen, position, counted, counted_for = (0,) * 5
-        # A row from an older release is shorter: it lacks `counted_for`. It may be for another `max_executions`, so it
-        # is ignored.
+        # The row saves the progress of counting the job's executions. A shorter row is from an older release, and does
+        # not say for which value of `max_executions` it counted (`counted_for`). The value may have changed since, so
+        # such a row is ignored.
         if value is not None and len(value) == _ROW.size:
             cutoff, newest_seen, position, counted, counted_for = _ROW.unpack(value)
         if self.is_spent:
