@@ -118,10 +118,13 @@ def _documents(file: Path, text: str) -> list[Document]:
         return parse(last)
     except ParseError as error:
         # Release 0.2.0 read .json files as YAML, so existing files may use YAML's syntax, such as single quotes.
-        if last is JSON and json_reader.is_safe_as_yaml(text):
+        if last is JSON:
             with suppress(ParseError):
                 check_bounds(YAML.outline(text))
-                if (found := parse(YAML)) and all(isinstance(document.content, dict) for document in found):
+                found = parse(YAML)
+                contents = [document.content for document in found]
+                is_manifest = found and all(isinstance(content, dict) for content in contents)
+                if is_manifest and not json_reader.is_misread_as_yaml(contents):
                     warn(f"{file}:{error.line}: {error}; the file is read as YAML")
                     return found
         raise

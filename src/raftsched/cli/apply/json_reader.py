@@ -17,8 +17,8 @@ _COMMENTS = r"(?:(?:(?://|#)[^\n]*+|/\*(?:[^*]++|\*(?!/))*+\*?/?)\s*+)++"
 _TOKEN = re.compile(rf'(?P<string>{_STRING})(?P<key>\s*+:)?|(?P<comments>{_COMMENTS})|[][{{}}]|[^][{{}}\s,:"/#]++')
 _EXTRAS = re.compile(rf"{_STRING}|(?P<extra>{_COMMENTS}|,(?=\s*+(?:{_COMMENTS})?[]}}]))")
 _OPENING = re.compile(rf'\s*+(?:{_COMMENTS})?\{{\s*+(?:{_COMMENTS})?"')
-# YAML would read these comments and constants of other languages as plain text.
-_MISREAD_BY_YAML = re.compile(r"(?<![^\s,\[{}\]])(?://|/\*)|[:,\[]\s*+(?:None|NaN|-?Infinity|undefined)\s*+[,\]}]")
+# YAML reads these comments and constants of other languages as unquoted text. The `//` of a URL is no comment.
+_MISREAD_BY_YAML = re.compile(r"(?<!:)//|/\*|^(?:None|NaN|-?Infinity|undefined)$")
 _WORDS = {word: Unquoted(json.dumps(word)) for word in (True, False, None)}
 
 
@@ -26,12 +26,16 @@ def looks_like_json(text: str) -> bool:
     return _OPENING.match(text) is not None
 
 
-def is_safe_as_yaml(text: str) -> bool:
-    """Whether a text that is not valid JSON keeps its meaning as YAML.
+def is_misread_as_yaml(value: Any) -> bool:
+    """Whether a value that the YAML reader parsed from a .json file contains a comment or constant as text.
 
-    For example, YAML has no // comments, so a job that is commented out with // could be read as a real one.
+    For example, YAML has no // comments, so a job that is commented out with // would be read as a real one.
     """
-    return _MISREAD_BY_YAML.search(re.sub(_STRING, '""', text)) is None
+    if isinstance(value, dict):
+        return any(map(is_misread_as_yaml, (*value, *value.values())))
+    if isinstance(value, list):
+        return any(map(is_misread_as_yaml, value))
+    return isinstance(value, Unquoted) and _MISREAD_BY_YAML.search(value) is not None
 
 
 def outline(text: str) -> Outline:

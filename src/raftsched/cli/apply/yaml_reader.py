@@ -180,10 +180,8 @@ class _Builder:
         if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
             problem = f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key"
             # A key such as `// nightly` is usually an attempt to comment out a job, which would then be scheduled
-            # anyway. So it is an error, except where any key is legal: in payloads, labels and the top-level "x-"
-            # entries that hold anchors.
-            is_template = any(str(part).startswith("x-") for part in key_path[:1])
-            if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
+            # anyway. So it is an error, except inside payloads and labels, where any key is legal.
+            if {"payload", "labels"}.isdisjoint(key_path[2:]):
                 raise ParseError(problem, line)
             warn(f"{path_of(key_path)}: {problem}")
         return cast("str", key)

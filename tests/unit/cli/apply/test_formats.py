@@ -54,6 +54,27 @@ def test_a_mistake_in_json_is_not_taken_for_yaml(text: str, message: str) -> Non
     assert refusal(text, ".json").startswith(message)
 
 
+@pytest.mark.parametrize(
+    "payload",
+    [
+        """{'q': '5" disk', 'limit': None, 'r': '3" disk'}""",
+        "{'limit': None # none\n}",
+        "{'n': 5// five\n}",
+        "['a', NaN]",
+        "{'n': 5 /* five */}",
+    ],
+)
+def test_a_json_file_is_not_read_as_yaml_if_a_comment_or_constant_would_become_text(payload: str) -> None:
+    assert "not JSON" in refusal(
+        "{'jobs': {'a': {'handler': 'h', 'every': '5m', 'payload': " + payload + "}}}", ".json"
+    )
+
+
+@pytest.mark.parametrize("key", ["//old", ";old"])
+def test_a_commented_out_job_is_refused_in_a_template_too(key: str) -> None:
+    assert "is not a YAML comment" in refusal(f"x-jobs: &jobs\n  {key}: {{handler: h, every: 5m}}\njobs: *jobs\n")
+
+
 def test_yaml_in_braces_stays_yaml() -> None:
     assert quietly('{"jobs": {a: {handler: h, every: 5m}}}', "") == quietly(JOB)
 
