@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from difflib import get_close_matches
 
 import click
@@ -10,9 +11,19 @@ from raftsched.cli.node.settings import VARIABLE_PREFIX, VARIABLES, SettingsErro
 
 # Client commands and workers read these variables, and often share the node's environment.
 _CLIENT_VARIABLES = ("NODES", "TOKEN", "TOKEN_FILE", "BY", "CALLER", "CERTS_DIR", "HTTP_HEADERS", "WEBHOOK_SECRET")
-# An invalid variable under these keys of the settings file stops the node. If it were ignored, a port could be left
-# without TLS or authentication.
-_SECURITY_KEYS = ("tls", "auth", "http", "cluster_secret_file")
+# The node can safely run with the defaults of these settings, so an invalid value in their variables gets only a
+# warning. Any other invalid variable stops the node: ignoring it could open a port, delete history or lose alerts.
+_TUNING_VARIABLES = tuple(
+    VARIABLE_PREFIX + name
+    for name in (
+        "STARTED_AFTER",
+        "DRAIN_GRACE",
+        "LOG_KEEP_ENTRIES",
+        "DISK_RESERVE",
+        "VERIFY_EVERY",
+        "UPGRADE_ALARM_AFTER",
+    )
+)
 # Kubernetes injects variables such as RAFTSCHED_SERVICE_HOST for each Service whose name begins with "raftsched".
 _KUBERNETES_VARIABLE = re.compile(
     r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*|\w+_PORT=(tcp|udp|sctp)://.*"
@@ -30,35 +41,27 @@ def option_variables(command: click.Command) -> set[str]:
 def usable_variables(
     variables: Mapping[str, str], check: Callable[[Mapping[str, str]], object]
 ) -> tuple[dict[str, str], list[str]]:
-    """Returns the variables without the invalid ones, and a warning for each variable that was dropped.
+    """Returns the variables without the invalid ones among _TUNING_VARIABLES, and a warning for each of those.
 
     `check` builds the node's settings from the given variables, and raises SettingsError if they are invalid. Release
-    0.2.0 ignored the variables of settings that have no command-line option. A deployment may therefore have a wrong
-    value in one, and its nodes must still start after an upgrade. The variables of _SECURITY_KEYS are never dropped.
+    0.2.0 did not read these variables. A deployment may therefore have a wrong value in one, and its nodes must still
+    start after an upgrade. Raises SettingsError if any other setting is invalid.
     """
-
-    def error_of(candidate: Mapping[str, str]) -> SettingsError | None:
-        try:
-            check(candidate)
-        except SettingsError as error:
-            return error
-        return None
-
-    optional = [name for name in VARIABLES if variables.get(name) and VARIABLES[name][0][0] not in _SECURITY_KEYS]
-    usable = {name: text for name, text in variables.items() if name not in optional}
-    if not error_of(variables) or error_of(usable):
+    usable = {name: text for name, text in variables.items() if name not in _TUNING_VARIABLES}
+    tuning = {name: variables[name] for name in _TUNING_VARIABLES if name in variables}
+    with suppress(SettingsError):
+        # A valid variable may override an invalid value in the file, so all variables are first tried together.
+        check(variables)
         return dict(variables), []
+    check(usable)
     warnings = []
-    for name in optional:
-        # Some settings are valid only together, such as the SMTP server and sender. So all variables of one table of
-        # the settings file are first tried together.
-        table = {one: variables[one] for one in optional if VARIABLES[one][0][:-1] == VARIABLES[name][0][:-1]}
-        if not error_of(usable | table):
-            usable |= table
-        elif error := error_of(usable | {name: variables[name]}):
+    for name, text in tuning.items():
+        try:
+            check(usable | {name: text})
+        except SettingsError as error:
             warnings.append(f"the variable {name} is invalid, and is ignored: {error}")
         else:
-            usable[name] = variables[name]
+            usable[name] = text
     return usable, warnings
 
 
