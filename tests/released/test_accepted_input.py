@@ -155,6 +155,16 @@ def test_a_command_succeeds_with_a_warning(
     assert check(node.client, json.loads(result.stdout))
 
 
+@pytest.mark.parametrize("line", ["apply f --prune", "crontab import f --sync", "job cancel --all"])
+def test_a_change_to_many_jobs_still_refuses_a_repeated_namespace(
+    node: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("f").write_text("application: shop\n" if line.startswith("apply") else "0 2 * * * true\n")
+    result = CliRunner().invoke(main, ["--node", node.address, *line.split(), "--namespace=a", "--namespace=b"])
+    assert (result.exit_code, "takes one value" in result.stderr) == (2, True)
+
+
 ZEROS = {"handler": "h", "cron_expr": "0 2 * * *", "retry": {"max_attempts": 0, "multiplier": 0}}
 
 

@@ -16,7 +16,7 @@ from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.input_warnings import warn_about_weekdays
-from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.output import print_json
@@ -82,6 +82,9 @@ def apply(
       raftsched apply shop.toml --dry-run
       raftsched apply schedules/*.yaml --prune
     """
+    if prune:
+        # With a repeated --namespace, --prune could remove the resources of a namespace that the user did not mean.
+        refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
         manifest = Manifest(files)
         application, resources = manifest.top_level("application"), manifest.resources

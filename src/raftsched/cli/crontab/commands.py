@@ -148,9 +148,8 @@ def import_crontab(
       raftsched crontab import /etc/crontab --queue shell
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
-    if sync and not namespace:
-        # This refuses an empty --namespace, as from an unset shell variable. It would select "default", and --sync
-        # would cancel jobs there.
+    if sync:
+        # With an empty or repeated --namespace, --sync could cancel the jobs of a namespace that the user did not mean.
         refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
         try:
