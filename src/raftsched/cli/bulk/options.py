@@ -69,8 +69,9 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
     mode of the given `kind`.
 
     `naming` lists the command's parameters that select jobs or executions directly, by id or name. If one is given, the
-    decorated function runs. With a filter or --all, a bulk action starts instead. With `lists_all`, a plain --all,
-    without a filter or any other bulk option, also goes to the decorated function.
+    decorated function runs. With a filter or --all, a bulk action starts instead. With `lists_all`, a plain --all also
+    goes to the decorated function. It is plain if it comes without a filter, without `--namespace '*'`, and without
+    another of _OPTIONS.
     """
     _, _, noun = WORDS[kind]
 

@@ -108,7 +108,10 @@ class _Column:
 
     @property
     def is_text(self) -> bool:
-        """Whether the title suggests that the column contains names or remarks."""
+        """Whether the title suggests that the column contains names or remarks.
+
+        A title such as "holiday" counts only if all values are too long to be yes/no words.
+        """
         if self.title.startswith("is "):
             return False
         has_words = all(len(value.encode()) > _YES_NO_BYTES for value in self.days)
@@ -235,7 +238,8 @@ def _has_region_title(column: _Column, has_name_column: bool) -> bool:
 def _says_open(column: _Column) -> bool:
     """Whether the values are a yes/no pair or include a known word for an open day, such as "working day".
 
-    This detects status columns that the structural checks would miss.
+    A yes/no pair does not count under a title that is known to mean something else, such as "all day". This function
+    detects status columns that the structural checks would miss.
     """
     if set(column.days) in _FLAG_PAIRS:
         return not _OTHER_FLAG_TITLE.search(column.title)

@@ -98,9 +98,9 @@ class CertificateDirectory:
         return self._path / f"{name}.pem"
 
     def _signed_by(self, bundle: Sequence[x509.Certificate]) -> dict[Path, x509.Certificate]:
-        """Returns the directory's certificates that a CA in `bundle` signed.
+        """Returns the issued certificates in the directory that a CA in `bundle` signed.
 
-        Other PEM files, such as keys, are skipped.
+        The CAs' own certificates, and PEM files without a certificate, are skipped.
         """
         files = (file for file in sorted(self._path.glob("*.pem")) if b"BEGIN CERTIFICATE" in file.read_bytes())
         found = {file: _read(file)[0] for file in files}

@@ -317,7 +317,7 @@ def _opened_pipe(file: Path, mode: Literal["rb", "wb"]) -> Iterator[IO[bytes]]:
 
 
 def _tee(pieces: Iterator[bytes], send: Callable[[bytes], None]) -> IO[bytes]:
-    """Wraps `pieces` in a readable file that also passes each piece to `send` as it is read, like _tee(1)."""
+    """Wraps `pieces` in a readable file that also passes each piece to `send` as it is read, like tee(1)."""
     return io.BufferedReader(_TeeReader(pieces, send))
 
 

@@ -191,7 +191,8 @@ def import_crontab(
     )
     planned, not_allowed = plan(parsed, options)
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in (*parsed.refused, *not_allowed)]
-    # One mistake, such as a malformed setting, can make many lines fail. --sync must not cancel their jobs then.
+    # One mistake can make many lines fail. So --sync cancels no job if a setting is malformed, or if all lines were
+    # refused.
     is_broken = parsed.has_unreadable_setting or bool(lines and not planned)
     if dry_run:
         lines += [_line(one, "would register") for one in planned]

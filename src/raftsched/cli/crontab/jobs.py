@@ -110,8 +110,8 @@ def next_runs(job: PlannedJob, now_ms: int, count: int) -> list[datetime]:
 
 
 def _digest(entry: Entry, time_zone: str, user: str | None) -> str:
-    # The hash uses the command as cronie splits it, whatever --dialect says. So a line keeps its job name if it is
-    # imported again with another dialect, or by another release.
+    # The hash uses the command as cronie splits it, whatever --dialect says. So a job's name does not change if another
+    # dialect, or another release, treats % and backslashes differently.
     command, stdin = split_percent(entry.written_command, "cronie")
     content = [entry.expression, time_zone, user, command, stdin, sorted(entry.environment.items())]
     return hashlib.sha256(json.dumps(content).encode()).hexdigest()[:16]

@@ -91,7 +91,7 @@ def _existing(path: Path) -> Path:
 
 
 def read_token(path: Path) -> str:
-    """Returns the token in a file, which must be its only line apart from blank lines and comments.
+    """Returns the token in a file, which must be its only line apart from blank lines and comments ("# text").
 
     Raises ValueError, whose message never contains the token.
     """

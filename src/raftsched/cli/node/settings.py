@@ -112,7 +112,7 @@ def _variable_value(name: str, text: str, read: "_Reader") -> Any:
 
 
 def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
-    """Overrides the file's settings with the click options in `given`, except those that are None or empty."""
+    """Overrides the file's settings with the click options in `given`, except those that are None, {} or ()."""
     return {**from_file, **{name: value for name, value in given.items() if value not in (None, {}, ())}}
 
 

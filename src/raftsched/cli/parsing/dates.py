@@ -123,7 +123,8 @@ def unsupported_date_hint(text: str) -> str | None:
 def infer_date_order(dates: Iterable[re.Match[str]]) -> str | None:
     """Infers "dmy" or "mdy" from dates such as 24/12/2030, where a number above 12 must be the day.
 
-    Returns None if no date decides the order, or if the dates contradict each other.
+    Dates with dots, such as 24.12.2030, are ignored. Returns None if no date decides the order, or if the dates
+    contradict each other.
     """
     orders = set()
     for found in dates:
@@ -137,7 +138,9 @@ def infer_date_order(dates: Iterable[re.Match[str]]) -> str | None:
 def parse_date_match(found: re.Match[str], order: str | None = None) -> ParsedDate:
     """Converts a match of DATE_PATTERN to a ParsedDate. Raises ValueError.
 
-    `order` is one of DATE_ORDERS, and applies to dates that end with the year.
+    `order` is one of DATE_ORDERS, and applies to all-numeric dates that end with the year. If it is None, a date with
+    dots, such as 01.02.2030, is read with the day first. One with slashes or hyphens then raises UnknownDateOrder,
+    unless its day and month are equal.
     """
     if order is None and _depends_on_order(found):
         raise UnknownDateOrder(

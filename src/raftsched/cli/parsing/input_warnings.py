@@ -1,7 +1,8 @@
 """Collects warnings about input that a command accepted, but that may not mean what the user intended.
 
-The warnings are printed on standard error only after the command has succeeded. That way, standard error contains
-nothing but the error document if a command fails with --json.
+The warnings are printed on standard error after the command has succeeded. That way, standard error contains nothing
+but the error document if a command fails with --json. Without --json, a command may print them earlier, as before a
+confirmation prompt.
 """
 
 from collections.abc import Callable, Iterable

@@ -126,10 +126,11 @@ def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timed
 def parse_time_or_delay(
     text: str, tz: ZoneInfo | None, zone_option: str = "--tz", *, past_is_now: bool = False
 ) -> datetime | timedelta:
-    """Parses a time. A time relative to now, such as "in 5m", is returned as a delay, and any other as a datetime.
+    """Parses a time. An offset from now, such as "in 5m", is returned as a delay. Any other time, also "tomorrow 9am",
+    is returned as a datetime.
 
     With a delay, a repeated command sends the same request. A computed time would differ, and the cluster refuses a
-    request id that is reused for a different request. A relative time in the past, such as "2h ago", is a delay of zero
+    request id that is reused for a different request. An offset into the past, such as "2h ago", is a delay of zero
     with `past_is_now`, and otherwise a datetime. Raises ValueError.
     """
     now_ms = wall_clock_ms()

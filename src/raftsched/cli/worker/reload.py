@@ -87,7 +87,7 @@ class _Child:
     def exit_code(self) -> int:
         """Waits for the process and returns the exit code for its parent.
 
-        Returns 0 if the process had exited by itself before, since `_wait` has reported that already.
+        Returns 0 if the process exited before `terminate` was called, since `_wait` has reported that exit already.
         """
         self._waiter.join()
         code = self._process.returncode
