@@ -1,4 +1,8 @@
-"""Lists the ticks that calendars exclude from a schedule, which a job's history shows as skipped occurrences."""
+"""Lists the ticks that calendars exclude from a schedule, which a job's history shows as skipped occurrences.
+
+A calendar is a set of days and time windows. A schedule uses it either to move the ticks that it covers to a later day,
+or as an *excluding* calendar, which removes them.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace

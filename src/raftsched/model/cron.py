@@ -7,7 +7,8 @@ last day), `15W` (the weekday nearest to the 15th) and `LW` (the last weekday). 
 @monthly and @yearly (@annually) mean the same as in crontab(5). cron_input.py replaces `H`, `@every` and the forms of
 other schedulers before an expression gets here.
 
-As in Vixie cron, a day must match both day fields if either begins with `*`. Otherwise it must match at least one.
+In the two day fields, `?` means `*`. As in Vixie cron, a day must match both of these fields if either begins with `*`.
+Otherwise it must match at least one.
 """
 
 import re

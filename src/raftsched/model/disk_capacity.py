@@ -12,7 +12,7 @@
 # The reserve covers the log, which may grow by 256 MiB, and lets existing jobs run and be deleted.
 _MIN_RESERVE_BYTES = 256 << 20
 _MAX_RESERVE_BYTES = 2 << 30
-# A node warns when less than a tenth of its disk is usable, unless at least this much is.
+# The threshold for a warning is a tenth of the disk, but at most this much; see `is_nearly_short`.
 _AMPLE_BYTES = 10 << 30
 _MAX_BALLAST_BYTES = 128 << 20
 # Smaller amounts are not worth releasing, because every commit frees some pages that the next commits need again.
@@ -39,7 +39,10 @@ def is_short(usable: int, reserve: int, *, was_short: bool) -> bool:
 
 
 def is_nearly_short(usable: int, total: int, reserve: int) -> bool:
-    """Whether usable space is low enough for a warning, which comes well before the reserve is reached."""
+    """Whether usable space is low enough for a warning, which comes well before the reserve is reached.
+
+    The threshold is a tenth of the disk, capped at _AMPLE_BYTES, or twice the reserve if that is more.
+    """
     return usable < max(min(_AMPLE_BYTES, total // 10), 2 * reserve)
 
 
@@ -53,7 +56,11 @@ def bytes_to_release(free: int, reusable: int, reserve: int) -> int:
 
 
 def ballast_size(free: int, reusable: int, reserve: int) -> int:
-    """Returns the size of the ballast to create; 0 while the disk is far from full, or too full to spare the space."""
+    """Returns the size of the ballast to create, or 0 for none.
+
+    None is needed while `free` exceeds both four times the reserve and 1 GiB. None is created if the disk is too full
+    to spare the space.
+    """
     size = min(reserve // 4, _MAX_BALLAST_BYTES)
     can_spare = not is_short(usable_bytes(free - size, reusable + size), reserve, was_short=True)
     return size if can_spare and free <= 4 * max(reserve, _MIN_RESERVE_BYTES) else 0

@@ -23,7 +23,7 @@ _PART = re.compile(rf"({_NUMBER}) ?([a-z]+)(?:\.(?![0-9]))?,? ?(?:and )?")
 _ISO = re.compile(r"p((?:[0-9.,]+[wd])*)(?:t((?:[0-9.,]+[hms])+))?")
 _STOPWATCH = re.compile(r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)$")
 _MONTHS_OR_YEARS = re.compile(r"[0-9] ?(?:mo|mon|months?|y|yrs?|years?)\b|^p[0-9]+[ym]")
-# A capital M is a month in systemd and in ISO 8601. Hours before it or seconds after it show that it means minutes.
+# A capital M is a month in systemd and in ISO 8601. Hours or seconds in the same text show that it means minutes.
 _CAPITAL_M = re.compile(r"(?<![\w.,])([0-9][0-9.,]{0,20}) ?M(?![a-zA-Z])")
 _CLOCK_UNIT = re.compile(r"[0-9] ?(?:[hs]|ms)", re.IGNORECASE)
 _MAX_LENGTH = 1_000
@@ -59,7 +59,9 @@ def month_warning(text: str) -> str | None:
 
 
 def format_duration(duration_ms: int) -> str:
-    """Returns the shortest exact form that parse_duration_ms reads back: 5_400_000 -> "1h30m"."""
+    """Returns the exact duration in units from days to milliseconds, as parse_duration_ms reads it: 5_400_000 ->
+    "1h30m".
+    """
     if duration_ms <= 0:
         return f"{duration_ms}ms" if duration_ms else "0s"
     parts = []

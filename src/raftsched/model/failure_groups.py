@@ -1,5 +1,7 @@
 """Groups similar errors: those of one class whose summary lines differ only in numbers, ids and addresses.
 
+A number that follows a word such as "status" or "errno" does count as a difference.
+
 A running bulk action may have a group's id in its filter, which any node may have to evaluate once it is the leader.
 All nodes must therefore compute the same ids, and a change to these rules needs a new level (see `levels.py`).
 """

@@ -18,7 +18,8 @@ RETRYABLE_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStat
 def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:
     """Returns the delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
 
-    A date is measured from the response's Date header, so that the delay is right even if the server's clock is wrong.
+    The delay is kept between 1 ms and BACKOFF_MAX_MS. A date is measured from the response's Date header, so that the
+    delay is right even if the server's clock is wrong. `now` is used if that header is missing or unreadable.
     """
     text = headers.get("Retry-After", "").strip()
     if text.isascii() and text.replace(".", "", 1).isdigit():

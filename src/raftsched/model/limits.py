@@ -1,4 +1,7 @@
-"""Every bound on what callers and workers may send, with its reason. Times are in milliseconds, sizes in bytes."""
+"""The bounds on what callers and workers may send, and some defaults. Times are in milliseconds, sizes in bytes.
+
+The bounds on alerts and on grants are in `alerts.py` and `grants.py`.
+"""
 
 SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
@@ -76,7 +79,7 @@ MULTIPLIER_MAX = 100.0
 # A worker must keep its lease for the whole run. A process that runs longer is a service, not a job.
 RUN_TIMEOUT_MAX_MS = 30 * DAY_MS
 # Jitter spreads a thundering herd; more than an hour would change the schedule. Tick tables, the replicated lists of a
-# cron schedule's ticks, keep past ticks for this long.
+# cron schedule's ticks, keep past ticks for at least this long, because jitter may delay a tick's run by as much.
 JITTER_MAX_MS = HOUR_MS
 # Sub-second scheduling is out of scope.
 INTERVAL_MIN_MS = SECOND_MS
@@ -140,8 +143,8 @@ MISSED_AFTER_MS = SECOND_MS
 # The catch-up policy NONE skips missed occurrences, but still runs one that is at most this late and was not missed
 # during a pause. This keeps a leader election from skipping runs.
 CATCH_UP_NONE_WINDOW_MS = MINUTE_MS
-# At most this many of a job's latest missed occurrences run: a week at one per minute. Tick tables keep as many past
-# ticks.
+# At most this many of a job's latest missed occurrences run: a week at one per minute. A tick table keeps as many past
+# ticks if a paused job may need them to catch up.
 CATCH_UP_MAX = 10_000
 CATCH_UP_WINDOW_MAX_MS = 10 * YEAR_MS
 CATCH_UP_INTERVAL_MAX_MS = DAY_MS

@@ -32,7 +32,8 @@ class Fold(IntEnum):
 class CronSchedule:
     """A schedule that fires at the times of all its `expressions`, except at the times of `exclude` and `calendars`.
 
-    Expressions have the syntax of cron.py, and ticks that coincide fire once. All ticks lie in [start_ms, end_ms).
+    A calendar either removes the ticks that it covers, or moves them to a later day. Expressions have the syntax of
+    cron.py, and ticks that coincide fire once. All ticks lie in [start_ms, end_ms).
     """
 
     expressions: tuple[str, ...]

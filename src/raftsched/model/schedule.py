@@ -15,8 +15,8 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.tick_search import TickSearch
 from raftsched.model.zones import TZDATA, ZoneData, zone
 
-# The size of a new tick table. It lasts a job that fires every minute for an hour, which leaves ample time to extend
-# it.
+# The most ticks in a new tick table. For a job that fires every minute they cover an hour, which leaves ample time to
+# extend the table.
 INITIAL_TICKS = 64
 # The maximum number of ticks in one ExtendTicks command, which keeps the log entry small and its computation short.
 EXTEND_TICKS = 512
@@ -86,14 +86,15 @@ def ticks_after(schedule: CronSchedule, after_ms: int, *, count: int, until_ms: 
 
 
 def initial_ticks(schedule: CronSchedule, now_ms: int, zones: ZoneData = TZDATA) -> TickBatch:
-    """Returns the ticks after `now_ms` for a new tick table: up to 64, and at least 4 if the schedule has that many."""
+    """Returns the ticks after `now_ms` for a new tick table: a batch as from `more_ticks`, of up to INITIAL_TICKS."""
     return more_ticks(schedule, now_ms, now_ms, limit=INITIAL_TICKS, zones=zones)
 
 
 def recent_ticks(schedule: CronSchedule, now_ms: int) -> list[int]:
-    """Returns the ticks of the CLOCK_SKEW_MS up to a node's `now_ms`.
+    """Returns the ticks in the last minute (CLOCK_SKEW_MS) up to `now_ms`, which is the time on a node's own clock.
 
-    A new tick table needs them too, because the replicated clock may lag, and they may still be in its future.
+    A new tick table needs them too, because the replicated clock may lag behind that clock and not have reached them
+    yet.
     """
     search = TickSearch(schedule, (now_ms - CLOCK_SKEW_MS) // 1000)
     return list(takewhile(lambda tick_ms: tick_ms <= now_ms, (tick_s * 1000 for tick_s in search)))
@@ -104,7 +105,8 @@ def more_ticks(
 ) -> TickBatch:
     """Returns up to `limit` ticks that directly follow a tick table's last tick, however long ago that was.
 
-    The batch has at least MIN_TICKS ticks, unless the schedule ends or the search takes too long.
+    The batch has at least MIN_TICKS ticks, unless the schedule ends or the search examines too many candidates. Once it
+    has that many, it takes no tick later than TICK_HORIZON_MS after `now_ms`.
     """
     search = TickSearch(schedule, last_tick_ms // 1000, zones)
     ticks_ms: list[int] = []

@@ -11,7 +11,8 @@ Their treatment follows Debian's cron, except that Debian runs a job once for ea
 A tick that was moved out of a gap is dropped if an exclusion or a calendar covers its original time or its new time.
 
 A *candidate* is a time that an expression matches, before exclusions and calendars apply. A time is *open* if no
-exclusion or calendar covers it.
+exclusion or calendar covers it. An *excluding* calendar removes the ticks that it covers, and a *moving* calendar moves
+them to the next day on which their time is open.
 """
 
 import heapq
@@ -157,9 +158,10 @@ class TickSearch:
         )
 
     def look_back_s(self, after_s: int) -> int:
-        """Returns the earliest time from which a tick could have moved past `after_s`.
+        """Returns a time early enough that no tick before it can have moved past `after_s`.
 
-        It steps back day by day, until it finds a day that is certain to be open.
+        It steps back day by day until it finds a day that is certain to be open, but by at most MOVE_MAX_DAYS. If the
+        schedule has exclusions, no day counts as certain.
         """
         day = after_s // DAY_S
         for _ in range(MOVE_MAX_DAYS):
