@@ -44,7 +44,7 @@ class NodeStatus:
     id: int
     address: str
     connected: bool
-    # The highest log index known to be replicated on the member. It is 0 unless the leader responded.
+    # The highest log index known to be replicated on the member. It is 0 unless the responding node is the leader.
     match_index: int
     role: NodeRole
     # The member's release; empty if the responding node does not know it.

@@ -39,7 +39,11 @@ class Notes:
         self.progress = progress
 
     def take_interim(self, now_s: float) -> worker_pb2.Note | None:
-        """Returns a note with a running handler's progress, if that is new and `PROGRESS_EVERY_S` has passed."""
+        """Returns a note with a running handler's progress.
+
+        Returns None if that progress was already taken, or this method returned a note less than `PROGRESS_EVERY_S`
+        ago.
+        """
         if self.progress is self._taken_progress or now_s < self._taken_s + PROGRESS_EVERY_S:
             return None
         self._taken_s = now_s

@@ -69,7 +69,9 @@ def _blocking_for_many(
 ) -> Callable[Concatenate["SyncClient", P], T]:
     """Wraps a method that takes an iterable. The iterable is read in the caller's thread, since it may use this client.
 
-    `timeout_s` replaces the client's timeout. It is infinite for methods whose duration grows with the number of items.
+    `timeout_s` is how long the whole method may normally take; the default is the client's timeout. It does not limit
+    the method. It only makes the caller give up sooner on an unresponsive event loop once that time has passed (see
+    `Call.result`).
     """
 
     @functools.wraps(method)

@@ -17,8 +17,8 @@ class WorkflowState(StrEnum):
     """The state of a workflow.
 
     * SCHEDULED: a step without upstreams is waiting for its next scheduled time.
-    * ACTIVE: the last run is in progress, and no further run will start.
-    * COMPLETED: the last run has finished, and no further run will start.
+    * ACTIVE: no further run will start, but the newest run is still in progress.
+    * COMPLETED: no further run will start, and the newest run has finished.
     """
 
     UNSPECIFIED = "UNSPECIFIED"

@@ -172,7 +172,8 @@ class _Coalescer(ABC):
     async def _send_bulk(self, together: list[_Queued], call: object) -> None:
         """Sends the requests as one bulk call, with failover.
 
-        If that fails, each request with time left is sent singly.
+        If that fails, each request that has at least `MAX_WAIT_S` of its timeout left is sent singly by its caller. The
+        others fail with the bulk call's error.
         """
         now_s = asyncio.get_running_loop().time
         error: RaftschedError | None = None

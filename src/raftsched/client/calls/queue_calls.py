@@ -18,7 +18,7 @@ class QueueCalls(ClientPart):
     ) -> AsyncIterator[Queue]:
         """Lists the queues whose names start with `prefix`, by name.
 
-        `busy` omits idle queues unless they are paused.
+        With `busy`, it lists only queues that are paused, or have ready or running executions.
         """
         request = build(queue_pb2.ListQueuesRequest, prefix=prefix, busy=busy, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.queues.ListQueues, request, linearizable)

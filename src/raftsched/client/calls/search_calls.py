@@ -155,8 +155,9 @@ class SearchCalls(ClientPart):
     ) -> Failures:
         """Groups failures by similar errors, and counts them.
 
-        The count starts at the newest failure, and stops soon after `count_up_to`. Without a `state` filter, it covers
-        executions that are waiting for a retry and dead letters that can be replayed.
+        It counts from the newest failure backwards, one page of results at a time, and stops after the page on which
+        the total reaches `count_up_to`. Without a `state` filter, it covers executions that are waiting for a retry and
+        dead letters that can be replayed.
         """
         if not isinstance(count_up_to, int) or count_up_to < 1:
             raise InvalidField("must be a positive integer", field="count_up_to")

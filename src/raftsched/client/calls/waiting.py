@@ -67,7 +67,9 @@ class WaitCalls(ClientPart):
 
 
 def never_runs(job: Job) -> bool:
-    """Whether the job will start no further run without intervention."""
+    """Whether the job is CANCELLED, COMPLETED or UPSTREAM_FAILED, and no upstream's replay in progress may
+    revive it.
+    """
     return job.state in _ENDED and not job.awaits_replay
 
 

@@ -202,7 +202,11 @@ def as_span(value: float | timedelta, field: str) -> timedelta:
 
 
 def is_span(value: object) -> TypeGuard[float | timedelta]:
-    """Whether an argument that may be a datetime or a duration is a duration. A Unix timestamp counts as neither."""
+    """Whether an argument that may be a datetime or a duration is a duration.
+
+    A number counts as a duration in seconds only below `_MIN_TIMESTAMP_S`, because a larger one is probably a Unix
+    timestamp.
+    """
     return isinstance(value, timedelta) or (isinstance(value, int | float) and value < _MIN_TIMESTAMP_S)
 
 

@@ -11,7 +11,10 @@ _COUNTED_FROM_ONE = re.compile(r"(?:^|[,-])[1-7]")
 
 @lru_cache(maxsize=1_000)
 def warn_once(expression: str) -> None:
-    """Warns about an expression without a year that has `?` as its day of month and numbers as its weekdays."""
+    """Warns about an expression without a year that has `?` as its day of month and numbers as its weekdays.
+
+    Weekdays that contain a 0 get no warning, because Quartz has no weekday 0.
+    """
     fields = expression.split()
     if len(fields) in (5, 6) and fields[-3] == "?" and "0" not in fields[-1] and _COUNTED_FROM_ONE.search(fields[-1]):
         log.warning(

@@ -165,7 +165,10 @@ def _merged(stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> job_pb2.U
 
 
 def _merge_schedule(job: job_pb2.Job, stored: job_pb2.Job, given: Any, parts: set[str]) -> None:
-    """Sets the job's cron or interval schedule to the stored one, with `parts` taken from `given`."""
+    """Sets the job's cron or interval schedule to the stored one, with `parts` taken from `given`.
+
+    A new expression that starts with "@every" is left as it is, and inherits nothing from the stored schedule.
+    """
     if job.cron.expression.lstrip().lower().startswith("@every"):
         return
     if stored.HasField("interval") and parts <= set(_BOUNDS):

@@ -77,9 +77,11 @@ async def _remove(client: Client, job: Job) -> None:
 
 
 async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], *, is_needed: bool) -> None:
-    """Calls `register` until the cluster responds. `is_needed` says whether the worker has schedules to manage.
+    """Calls `register`, and repeats it after each retryable error.
 
-    Only an invalid schedule raises InvalidField. Other errors are logged, because they must not stop the worker.
+    `is_needed` says whether the worker has schedules to manage. If so, InvalidField, which means an invalid schedule,
+    is raised, and other errors are only logged, because they must not stop the worker. If not, every error is only
+    logged, at DEBUG level.
     """
     while True:
         try:

@@ -118,7 +118,12 @@ def _counts_from_client(job: job_pb2.Job) -> bool:
 
 
 async def _original_now(client: ClientPart, request: _WithJobs, first_job_id: int) -> datetime | None:
-    """Recovers the `now` from which the original request counted its delays; None if the stored job does not match."""
+    """Recovers the `now` from which the original request counted its delays.
+
+    It subtracts a requested delay from the time that the stored job has for it. Returns None if no delay depends on the
+    client's clock, if the job is gone, or if the result is more than `_MAX_CREATE_LAG` away from the job's creation
+    time, in which case the original request had other delays.
+    """
     counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
     job_id, job = next(counting, (0, None))
     if job is None:

@@ -26,8 +26,9 @@ class FailureReporter:
     def add(self, block: LeasedBlock, context: Context, error: BaseException, report: Report) -> None:
         """Reports a handler that raised.
 
-        The attempt is the execution's last if the failure is permanent or no attempt is left. A snooze, or an exception
-        after a requested cancellation, never counts as a last attempt.
+        If the attempt was the execution's last, the failure is logged as an error and sent to Sentry immediately. It
+        was the last if the failure is permanent or no attempt is left. A snooze, or an exception after a requested
+        cancellation, never counts as a last attempt.
         """
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
@@ -35,9 +36,9 @@ class FailureReporter:
         self._log.add(context, error, report, is_last=is_last)
 
     def add_timeout(self, block: LeasedBlock, context: Context, stack_frames: Iterable[tuple[FrameType, int]]) -> None:
-        """Reports an attempt that exceeded its run timeout.
+        """Reports an attempt that exceeded its run timeout. It is logged here only if no attempt is left.
 
-        `stack_frames` holds the handler's frames and line numbers at that moment. It is empty if the handler never
+        `stack_frames` holds the handler's frames and line numbers at the timeout. It is empty if the handler never
         started, or ran in a process.
         """
         timeout_ms = block.kind(context.location[1]).run_timeout_ms

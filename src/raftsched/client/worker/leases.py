@@ -110,7 +110,7 @@ class LeaseTable:
         return list(self._blocks)
 
     def ids_under(self, token: int) -> set[int]:
-        """Returns the ids of the executions that have already arrived under this token."""
+        """Returns the ids of all executions in the blocks that the table still has under this token."""
         return {execution_id for block in self._blocks.get(token, ()) for execution_id in block.ids}
 
     def add(self, block: LeasedBlock) -> None:

@@ -331,7 +331,10 @@ class RunnerPool:
             logger.error("a runner failed", exc_info=error)
 
     async def _run(self, runner: Runner) -> None:
-        """Runs handlers until no execution is waiting. This loop is the worker's hot path."""
+        """Runs handlers until no execution is waiting, or the runner must be replaced (see the module's docstring).
+
+        This loop is the worker's hot path.
+        """
         waiting, awaiting_process, processes = self._waiting, self._awaiting_process, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()

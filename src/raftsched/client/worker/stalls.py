@@ -52,12 +52,15 @@ class StallWatch:
 
     @property
     def may_prefetch(self) -> bool:
-        """Whether executions beyond the free slots are likely to start soon, so that prefetching them makes sense."""
+        """Whether the worker may request more executions than it has slots.
+
+        It may not during a stall, or for `_REMEMBERED_S` after a stall that was longer than `_SHORT_STALL_S`.
+        """
         is_slow = self._last_s > _SHORT_STALL_S and time.monotonic() < self._remembered_until_s
         return self._checks < _STALL_CHECKS and not is_slow
 
     def update(self) -> None:
-        """Notes any progress, and schedules a check if the slots are full.
+        """Ends the current stall if a handler has finished, and schedules a check if there is work for every slot.
 
         Call it when work arrives or handlers finish.
         """

@@ -225,8 +225,8 @@ class NodeStream:
             if was_never_sent(error):
                 error = unreachable_error([self.address], error)
             self._log_outage("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
-            # An authentication error is fatal only at startup. Later the worker keeps retrying, because its token file
-            # may be replaced.
+            # A rejected token is fatal only if this stream was never accepted and the worker has no session, as at
+            # startup. Otherwise the stream keeps retrying, because the token file may be replaced.
             is_new = not self.node and self._owner.session is None
             is_denied = is_new and isinstance(error, Unauthenticated | PermissionDenied)
             if is_denied or (isinstance(error, InvalidField) and not self._was_welcomed):
