@@ -103,10 +103,10 @@ def _opened() -> list[BaseDatabaseWrapper]:
 
 
 def _is_lost(connection: BaseDatabaseWrapper) -> bool:
-    """Whether the connection has died.
+    """Whether a database error has occurred on the connection, and the connection has died.
 
     The class of the error does not show that: a deadlock or a statement timeout raises OperationalError too, but leaves
-    the connection usable.
+    the connection usable. A connection that is still inside `atomic()` never counts as lost.
     """
     if not connection.errors_occurred or connection.in_atomic_block:
         return False

@@ -17,9 +17,11 @@ from raftsched.outbox.table import check_payload, new_rows
 
 
 class TransactionSender:
-    """Writes jobs into the outbox if RAFTSCHED["OUTBOX"] is set.
+    """The Sender of a Django project, which makes the delivery of a task's job depend on a database commit.
 
-    Otherwise sends them at the commit, or at once outside a transaction.
+    If RAFTSCHED["OUTBOX"] is set, it writes the jobs into the outbox: immediately, or after the commit if only other
+    databases than the outbox's have an open transaction. Without the outbox, it sends the jobs after the commit, or
+    immediately outside a transaction.
     """
 
     def send(self, outgoing: Outgoing) -> None:

@@ -4,9 +4,9 @@ Each round *claims* some rows, so that other relays skip them for a while. It th
 request id, and deletes the row. A relay may crash at any point: its claim expires, and a later round repeats the
 request, which the cluster deduplicates by that id. Claims only avoid duplicate work, so any number of relays may run.
 
-The cluster forgets a request id after some days. A row that was first claimed before that may already have been sent,
-and sending it again could create a duplicate job. It is therefore *set aside*, like a row that the cluster rejects: it
-stays until an operator retries or discards it.
+The cluster forgets a request id after some days. A row whose first claim is older than that (`memory` in `Relay`) may
+have been sent back then, and sending it again could create a duplicate job. It is therefore *set aside*, like a row
+that the cluster rejects: it stays until an operator retries or discards it.
 """
 
 import asyncio
@@ -84,7 +84,11 @@ class Relay:
         self._denial: PermissionDenied | None = None
 
     def hand_over(self) -> int:
-        """Sends all rows that are due, and returns their number. Raises the errors of the cluster and the database."""
+        """Sends all rows that are due, and returns the number of jobs registered, which excludes rows that it sets
+        aside.
+
+        Raises the errors of the cluster and the database.
+        """
         handed_over = 0
         while rows := self._claim():
             handed_over += self._send(rows)

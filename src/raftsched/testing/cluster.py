@@ -36,8 +36,8 @@ _LATEST = datetime(9000, 1, 1, tzinfo=UTC)
 # The timeout of calls to the node. It is long because the node's thread does not respond while it applies a large
 # batch, or is paused in a debugger.
 _NODE_TIMEOUT_S = 3_600.0
-# The limit, in real seconds, on a client's wait for a job's result. A test that waits for a job which nothing runs
-# should fail, not hang.
+# The timeout, in real seconds, of a client's wait for a job's result if the caller gives none. A test that waits for a
+# job which nothing runs should fail, not hang.
 LONGEST_WAIT_S = 10.0
 _WAIT_ADVICE = "A LocalCluster runs handlers only within run_one, run_until_idle and advance."
 
