@@ -205,8 +205,8 @@ class Machine:
         context.is_own = command.origin == self._node_id and command.request != 0
         context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:
-            # A node may propose a command twice, and the first copy of this one was rejected. Its caller has seen the
-            # error, so this copy must not succeed.
+            # A node may propose a command twice. The first copy of this one was rejected, or returned
+            # CancelNeedsWorker. Its proposer has seen that it was not carried out, so this copy must not succeed.
             return
         result: Result
         try:

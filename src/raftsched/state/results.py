@@ -1,7 +1,8 @@
 """Defines what applying a command yields: a result for the proposing node, and effects that any node may act on.
 
-Results are never serialized or sent. Each replica computes the same result, and only the node that proposed the command
-passes it to the waiting caller (dispatch/pending.py).
+Results are never serialized or sent. Every replica applies the command, but only the node that proposed it passes the
+result to the waiting caller (dispatch/pending.py); the others discard it. For Lease and CreateEach, whose results are
+costly to build, the other replicas make the same writes but return an empty result.
 """
 
 from collections.abc import Mapping, Sequence

@@ -17,7 +17,8 @@ from raftsched.store.executions.table import Executions, IdRange
 class ExecutionsOfLevel2(Executions):
     """Writes the index for execution searches together with each change of an execution.
 
-    Its rows are therefore part of the state's digest, and must be exactly those that the release of level 2 writes.
+    The index's rows are therefore part of the state's digest, and must be exactly those that the release of level 2
+    writes.
     """
 
     def gather(self, ids: Sequence[int], *, to_lease: bool = False) -> Sequence[Group]:  # noqa: ARG002

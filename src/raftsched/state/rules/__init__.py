@@ -20,6 +20,7 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `timed_keys`: expiry of idempotency and dedup keys.
 * `row_budget`: the bound on one command's work.
 
-An event reaches a higher part in one of two ways: as an item in the dependency work queue (`context.graph`), or through
-the listeners of `executions/completions.py`.
+An event reaches a higher part in one of two ways. One is the listeners of `executions/completions.py`. The other is an
+item in the dependency work queue (`context.graph`): a stored FIFO of deferred work, such as notifying a job's
+downstreams, of which each log entry processes a bounded part.
 """

@@ -48,9 +48,10 @@ _RUN_ENDS = (_SUCCEEDED, event_pb2.EVENT_TYPE_EXECUTION_DEAD_LETTER, event_pb2.E
 _REPLAYED_OR_DISCARDED = (event_pb2.EVENT_TYPE_EXECUTION_REPLAYED, event_pb2.EVENT_TYPE_EXECUTION_DISCARDED)
 _MAY_RESOLVE = frozenset({_LEASED, event_pb2.EVENT_TYPE_JOB_UPDATED, *_JOB_ENDS, *_RUN_ENDS, *_REPLAYED_OR_DISCARDED})
 _FINAL_JOB_STATES = (rows.JOB_FIRED, rows.JOB_COMPLETED)
-# The most executions that each of the two scans of `_find_unresolved_failure` reads, and the number of successes at
-# which it gives up. A scan must reach past all the dead letters that one command has just replayed or discarded, and
-# past their replays: hence twice that command's limit.
+# MAX_EXAMINED is the most executions that each of the two scans of `_find_unresolved_failure` reads. A scan must reach
+# past all the dead letters that one command has just replayed or discarded, and past their replays: hence twice that
+# command's limit. The search also ends once it has passed MAX_SUCCESSES successes in total, not counting replays. It
+# does not end at the first, because runs may overlap: an older run can fail after newer ones have succeeded.
 MAX_EXAMINED = 2 * REPLAY_MAX_EXECUTIONS
 MAX_SUCCESSES = 16
 

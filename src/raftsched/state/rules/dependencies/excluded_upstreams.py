@@ -150,8 +150,9 @@ class ExclusionSearch:
         """Whether the tick belongs to the skipped range that starts at `first_ms`.
 
         A tick that missed its start deadline may have had an execution, which was cancelled. Downstreams receive that
-        cancellation as a normal outcome, which may create an instance. The tick therefore does not count as excluded
-        until the dependency work queue has delivered the cancellation.
+        cancellation as a normal outcome, which may create an instance. Outcomes wait in a queue (work_queue.py),
+        possibly for several log entries. The tick therefore does not count as excluded until that queue has delivered
+        the cancellation.
         """
         context, time_ms = self._context, self._instance_ms
         if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and context.graph.is_skip_pending(job_key, time_ms):

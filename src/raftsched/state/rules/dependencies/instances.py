@@ -40,8 +40,8 @@ INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 
-# The steps taken, and the scheduled time of the last instance handled, or 0 if no instances of the downstream remain.
-# The work queue stores that time in Work.seen_ms, and the next call continues after it.
+# The steps taken, and the scheduled time of the last instance handled, or 0 if the downstream has no further instances
+# to handle. The work queue stores that time in Work.seen_ms, and the next call continues after it.
 Progress = tuple[int, int]
 
 
@@ -259,8 +259,8 @@ def evaluate(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -
         _evaluate_instance(context, job, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
-    # A paused job does not become UPSTREAM_FAILED when its last recurring upstream is cancelled. A resume leads here,
-    # so that check is made up for now.
+    # A job that is paused when its last recurring upstream is cancelled does not become UPSTREAM_FAILED. Resuming the
+    # job leads to this function, so the check is repeated here.
     _fail_if_no_upstream_recurs(context, job)
     return 1, None
 

@@ -195,8 +195,9 @@ def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 def close_if_complete(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> int:
     """Deletes the instance if it is complete, and returns the steps taken.
 
-    An instance is complete when it has fired, all upstreams have an outcome, and its execution can no longer be
-    replayed.
+    An instance is complete when it has fired, all upstreams have an outcome, and its execution, if it has one, has
+    finished and can no longer be replayed. An instance stays while a backfill could still run its tick in an upstream;
+    see `_has_excluded_upstream`.
     """
     wait = job.wait
     if not instance_ms or state.state != InstanceState.FIRED:
@@ -267,9 +268,12 @@ def _save_kept(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
 def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> bool:
     """Whether an old instance must be kept because it may still run. From level 3 on.
 
-    It may run if it is queued or running, has a dead letter, or lacks an upstream success that a replay may still
-    bring. Only direct upstreams are checked. Each event that can end such a reason adds an item (named here by its
-    WorkKind) to the dependency work queue, which repeats this check:
+    It may run if it is queued or running, or has a dead letter. It may also run if upstream outcomes have made its
+    rule unmet, now or earlier, and a direct upstream may still succeed for its tick, as by a replay. An instance that
+    has only ever waited for its upstreams is not kept.
+
+    Each event that can end such a reason adds an item (named here by its WorkKind) to the queue of deferred work in
+    work_queue.py. Processing the item repeats this check:
 
     * A finished execution adds a CLOSE for the instance that started it, and a NOTIFY for the downstreams' instances.
     * A discarded dead letter adds a CLOSE for its instance, and a RELEASE for the downstreams' instances.

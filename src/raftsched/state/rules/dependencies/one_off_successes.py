@@ -1,9 +1,10 @@
 """Propagates the successes of many one-offs at once: a fast path that writes the same rows as instances.py.
 
-Each success arrives as an item of the dependency work queue (work_queue.py). A one-off downstream has a single instance
-and no earlier execution, so this is simpler than recurring_successes.py. If any downstream of a success is not eligible
-for the fast path, the item is returned to the queue, and instances.py notifies all its downstreams. The eligible ones
-are then notified twice, but count the success only once. The fast path is used from level 2 on.
+Each success arrives as an item of the dependency work queue, the stored FIFO of outcomes that downstreams have yet to
+receive (work_queue.py). A one-off downstream has a single instance and no earlier execution, so this is simpler than
+recurring_successes.py. If any downstream of a success is not eligible for the fast path, the item is returned to the
+queue, and instances.py notifies all its downstreams. The eligible ones are then notified twice, but count the success
+only once. The fast path is used from level 2 on.
 """
 
 from collections.abc import Sequence

@@ -1,9 +1,10 @@
 """Propagates the successes of many recurring jobs at once: a fast path that writes the same rows as instances.py.
 
-Each success arrives as an item of the dependency work queue (work_queue.py). This module handles only the common case,
-in which no upstream has failed and no pause or overlap policy interferes. It returns the other items to the head of the
-queue, for instances.py. Successes can therefore be counted out of order, but only within a batch that was reported
-together. This module is used from level 2 on.
+Each success arrives as an item of the dependency work queue, the stored FIFO of outcomes that downstreams have yet to
+receive (work_queue.py). This module handles only the common case, in which no upstream has failed and no pause or
+overlap policy interferes. It returns the other items to the head of the queue, for instances.py. Successes can
+therefore be counted out of order, but only within a batch that was reported together. This module is used from level 2
+on.
 """
 
 from collections.abc import Iterable, Sequence

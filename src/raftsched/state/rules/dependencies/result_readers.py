@@ -29,7 +29,9 @@ from raftsched.store.jobs.dependency_rows import (
 _MAX_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
-# One run of a job: (job key, packed instance time, id of its known execution or 0).
+# One run of a job: (job key, packed tick or NO_INSTANCE for a one-off, execution id). The id is the one that a
+# downstream has stored with this run's outcome. It is 0 if that outcome has no execution, or if the search starts at
+# this run.
 _Run = tuple[bytes, bytes, int]
 
 
@@ -42,9 +44,10 @@ def is_finished(execution_row: bytes) -> bool:
 
 
 def has_open_replay(context: ApplyContext, job_key: bytes, instance_ms: int) -> bool:
-    """Whether the job has an execution for this tick that is unfinished or can be replayed.
+    """Whether a replay for this tick of the job is unfinished, or is a dead letter that can be replayed again.
 
-    Finds replays even after retention has deleted the original dead letter.
+    Checks every execution of the tick that the job's own schedule did not fire, so also those of triggers, backfills
+    and upstreams. Finds replays even after retention has deleted the original dead letter. Always false before level 3.
     """
     if context.level < levels.LEVEL_3:
         return False
@@ -162,15 +165,18 @@ class ResultReaders:
             for at in dict.fromkeys((instance, keys.NO_INSTANCE)):
                 value = self._context.writer.get(self._context.tables.waits, job_key + at + upstream)
                 outcome = Outcome.unpack(value) if value is not None else None
-                # A one-off upstream that has just succeeded is included too: its success is stored at once, but the
-                # dependency work queue revives the instances that it had failed only later.
+                # Yields the upstreams that have not succeeded, and also those whose success has not reached all
+                # downstreams yet. A one-off upstream's successful replay replaces its stored failure at once, but the
+                # instances that this failure made UNMET are revived in batches, possibly in later log entries. This
+                # instance may still be waiting for that.
                 if outcome and (outcome.ended != Ended.SUCCEEDED or self._context.graph.is_end_pending(upstream, at)):
                     yield upstream, at, outcome.execution
 
     def _has_unfinished(self, job_key: bytes, instance: bytes, execution: int) -> bool:
         """Whether the run has an execution that is unfinished or can be replayed.
 
-        Checks `execution`, and the executions that upstreams, replays and triggers have started for the same time.
+        Checks `execution`, and the job's executions that upstreams, replays, triggers and backfills have started: those
+        for the run's tick or, for a one-off, all of them. Also true if there are too many to read.
         """
         prefix = keys.extra(job_key, keys.EXTRA_OUT_OF_ORDER) + (b"" if instance == keys.NO_INSTANCE else instance)
         indexed = list(islice(with_prefix(self._context.writer, self._context.tables.extras, prefix), _MAX_ROWS))

@@ -1,4 +1,4 @@
-"""Propagates job outcomes through dependency graphs, in bounded steps from a work queue in the store.
+"""Propagates job outcomes through dependency graphs, in bounded steps from a stored FIFO, the dependency work queue.
 
 One outcome can affect any number of downstreams, so the command that finishes an execution only appends a Work item to
 the queue. At the end of each log entry, `advance` processes a bounded part of the queue in FIFO order. While items

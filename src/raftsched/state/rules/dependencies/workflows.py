@@ -44,7 +44,11 @@ def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
 
 
 def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
-    """Whether the workflow has a paused step, and no step that can start. Finished and cancelled steps are ignored."""
+    """Whether the workflow has a paused step, and no unpaused step that waits for its scheduled time or its upstreams.
+
+    Other steps are ignored: one-offs that have fired, and steps that are COMPLETED, UPSTREAM_FAILED, cancelled or
+    deleted.
+    """
     has_paused = False
     for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
         job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))

@@ -208,7 +208,8 @@ def without_late(
 ) -> tuple[list[bytes], list[bytes]]:
     """Returns the keys and rows of those executions, picked for a lease, that may still start.
 
-    The others become dead letters: more than the job's `max_elapsed` has passed since their first attempt.
+    The others become dead letters: more than the job's `max_elapsed` has passed since the start of their first attempt
+    that failed or lost its lease.
     """
     kept_keys, kept = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
@@ -250,7 +251,11 @@ def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, o
 
 
 def _first_began_ms(execution_row: bytes) -> int:
-    """Returns the lease time of the first attempt. Call only when the current attempt has ended."""
+    """Returns the time from which `max_elapsed` counts: the lease time of the first attempt that failed or was lost.
+
+    If the row has no such time yet, the current attempt is that attempt. Call only when it has failed or lost its
+    lease.
+    """
     known_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     return known_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
 

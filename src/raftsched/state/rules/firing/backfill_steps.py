@@ -112,8 +112,9 @@ def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 def _is_paused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether the job is paused.
 
-    A COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused, even if that
-    pause began before the job completed.
+    From level 3 on, a COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused,
+    even if that pause began before the job completed. If the workflow has been replaced, the workflow that now has its
+    name is checked instead.
     """
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.LEVEL_3:

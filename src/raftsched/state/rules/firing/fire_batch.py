@@ -195,8 +195,8 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
     """Returns the jobs that the batch may fire, and sets the other jobs aside to fire singly.
 
     The batch path applies no policy. From level 3 on, a job with a start deadline or an overlap limit can still take it
-    if its start deadline has not passed, and it has no unfinished or queued occurrence. Otherwise fire_singly.py fires
-    it.
+    if its start deadline has not passed, it has no unfinished or queued occurrence, no `max_runs`, and no predecessor
+    whose executions count against its overlap policy. Otherwise fire_singly.py fires it.
     """
     free, singly = [], []
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])

@@ -27,9 +27,10 @@ def fire_job(context: ApplyContext, job_key: bytes) -> None:
 
 
 def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
-    """Fires WAITING jobs that the caller has removed from the due index, and returns the number fired.
+    """Fires WAITING jobs that the caller has removed from the due index, and returns the number handled.
 
-    Stops when the budget is spent, but always fires at least one job.
+    That number includes jobs whose occurrence was skipped or queued. Stops when the budget is spent, but always handles
+    at least one job.
     """
     fired = 0
     # Jobs of one schedule share a Timetable, the object that looks up its ticks. It caches the search for the start of
@@ -159,10 +160,10 @@ def _schedule_next_tick(
     last_ms: int,
     jitter_ms: int,
 ) -> None:
-    """Returns the job to the due index for its first tick after `last_ms`.
+    """Returns the job to the due index for its first tick after `last_ms`, the tick that was just handled.
 
-    If that tick is already due, `last_ms` was missed too, and the job has a `catch_up_interval`, it becomes due only
-    after that interval.
+    A job with a `catch_up_interval` spaces out its missed ticks: if the tick `last_ms` was missed and the next is
+    already due, the next becomes due only that interval from now.
     """
     next_ms = timetable.after(last_ms)
     if next_ms is None:

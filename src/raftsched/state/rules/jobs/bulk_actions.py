@@ -61,8 +61,8 @@ def running(view: View) -> list[int]:
 def rank(action: bulk_pb2.BulkAction, item: int) -> int:
     """Returns the position of `item`, a job id or an execution id, in the action's order.
 
-    Positions run from 1 to `action.newest_id`, the highest id that existed when the action began. Given a position, the
-    function returns the id.
+    Positions run from 1 to `action.newest_id`, the highest id that existed when the action began. The function is its
+    own inverse: pass a position as `item` to get the id.
 
     Replays take the oldest item first, to preserve the original order. Other actions take the newest first. A
     downstream job is newer than its upstream, so it is cancelled before the cancellation of its upstream could start

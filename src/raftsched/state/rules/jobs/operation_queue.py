@@ -1,8 +1,9 @@
 """Stores workflow operations, and schedules them in the dependency work queue (dependencies/work_queue.py).
 
-A workflow operation applies one action, such as a pause, to each step of a workflow over several log entries. Its row
-records the step that it has reached. commands/workflow_operations.py runs it. The retirement of a replaced or pruned
-job is such an operation too; see rules/replacement/.
+That queue is a stored FIFO of deferred work, of which each log entry processes a bounded part. A workflow operation
+applies one action, such as a pause, to each step of a workflow over several log entries. Its row records the step that
+it has reached. commands/workflow_operations.py runs it. The retirement of a replaced or pruned job is such an operation
+too; see rules/replacement/.
 """
 
 from raftsched.internal.v1 import command_pb2

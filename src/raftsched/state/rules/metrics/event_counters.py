@@ -35,7 +35,11 @@ def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
 
 
 def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
-    """Counts executions by their queue and the time at which they were due."""
+    """Counts executions by their queue and the time at which they were due.
+
+    An execution that its job's schedule did not fire, such as a trigger, a replay or a run of a dependent job, counts
+    as due when it fired.
+    """
     catalog, heads = context.catalog, b"".join([one.heads for one in fresh])
     found = catalog.traits(groups.count_by_profile(fresh))
     if not any(traits.jitter_ms or traits.depends for traits in found) and not any(groups.causes(fresh)):

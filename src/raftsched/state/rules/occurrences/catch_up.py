@@ -91,7 +91,10 @@ def is_missed(due_ms: int, now_ms: int) -> bool:
 
 
 def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Stops the schedule's tick table from trimming past ticks that the job may need, until `caught_up` is called."""
+    """Stops the schedule's tick table from trimming past ticks that the job may need, until `caught_up` is called.
+
+    Does nothing if the job's catch-up policy runs at most the latest missed tick.
+    """
     if _max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
         return
     key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
@@ -100,7 +103,7 @@ def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def needs_old_ticks(context: ApplyContext, schedule: int) -> bool:
-    """Whether any job of the schedule has called `keep_ticks` and not yet `caught_up`."""
+    """Whether `keep_ticks` is in effect for any job of the schedule."""
     prefix = meta_keys.META_KEEP_TICKS + keys.pack_small_id(schedule)
     cursor = context.writer.cursor(context.tables.meta)
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)

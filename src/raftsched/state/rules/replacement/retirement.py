@@ -1,9 +1,9 @@
 """Waits until replaced or pruned jobs have finished their work, and then has them cancelled.
 
 A retirement is a *workflow operation*: an action, here RETIRE, that commands/workflow_operations.py applies to each
-step of a workflow, in bounded parts from the dependency work queue. A single job is treated as a workflow of one step.
-The retirement makes passes over its jobs. At a job that still has work, it *suspends*: it leaves the work queue, and is
-queued again when that work ends.
+step of a workflow. It runs from the dependency work queue, a stored FIFO of deferred work, of which each log entry
+processes a bounded part. A single job is treated as a workflow of one step. The retirement makes passes over its jobs.
+At a job that still has work, it *suspends*: it leaves the work queue, and is queued again when that work ends.
 
 While the retirement is suspended, a finished step may start another step that the pass has already visited. Therefore
 only a pass that never had to wait proves that all jobs are idle. The operation's action then changes to CANCEL, for a

@@ -2,7 +2,8 @@
 
 The cutoff is the id of the oldest execution to keep. A job's executions form a linked list, so finding the cutoff means
 counting back from the newest. The count runs in bounded steps, and its result is stored with the job. It is repeated
-only when the job has gained another 25 % of `max_executions`, so up to that many extra executions are kept.
+when `max_executions` changes, or when the job has since gained more than a quarter of `max_executions` in new
+executions. Up to a quarter more than `max_executions` are therefore kept.
 """
 
 import struct

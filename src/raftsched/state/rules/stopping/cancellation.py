@@ -1,4 +1,4 @@
-"""Cancels a job together with its queued occurrences, its backfills and its executions that have not started.
+"""Cancels a job with its queued occurrences, its backfills and the unfinished executions that no handler is running.
 
 The cancel and delete commands, workflow operations and prunes use this module. The caller decides what happens to
 running executions.
@@ -49,7 +49,11 @@ def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> C
 
 
 def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
-    """Cancels a job and its unfinished executions. The caller has checked that none of them has started."""
+    """Cancels a job and its unfinished executions.
+
+    The caller has checked that no handler is running any of them. Each is ready, waits for its next attempt, or is
+    leased to a worker that has agreed not to start it.
+    """
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.in_flight:

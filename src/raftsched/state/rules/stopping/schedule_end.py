@@ -37,7 +37,7 @@ def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Fires the ticks that are due, and returns the job's new row.
+    """Fires up to FIRE_AT_ONCE ticks that are due, and returns the job's new row.
 
     That includes past ticks that would otherwise still wait for their jitter offset or for `catch_up_interval`.
     """
