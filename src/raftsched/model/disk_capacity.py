@@ -56,10 +56,10 @@ def bytes_to_release(free: int, reusable: int, reserve: int) -> int:
 
 
 def ballast_size(free: int, reusable: int, reserve: int) -> int:
-    """Returns the size of the ballast to create, or 0 for none.
+    """Returns the size of the ballast to create.
 
-    None is needed while `free` exceeds both four times the reserve and 1 GiB. None is created if the disk is too full
-    to spare the space.
+    The size is 0 while `free` exceeds both four times the reserve and 1 GiB, or if the disk is too full to spare the
+    space.
     """
     size = min(reserve // 4, _MAX_BALLAST_BYTES)
     can_spare = not is_short(usable_bytes(free - size, reusable + size), reserve, was_short=True)

@@ -59,9 +59,7 @@ def month_warning(text: str) -> str | None:
 
 
 def format_duration(duration_ms: int) -> str:
-    """Returns the exact duration in units from days to milliseconds, as parse_duration_ms reads it: 5_400_000 ->
-    "1h30m".
-    """
+    """Formats a duration exactly, in units from days to milliseconds: 5_400_000 -> "1h30m"."""
     if duration_ms <= 0:
         return f"{duration_ms}ms" if duration_ms else "0s"
     parts = []
