@@ -356,8 +356,9 @@ class Store:
     def copy_to(self, path: Path) -> meta_rows.StateRow:
         """Writes a compacted, synced copy of the latest commit to a new file, and returns the copy's `View.state`.
 
-        Any thread may call it. Raises OSError. If the disk lacks space for the copy, it does so before it starts: the
-        store cannot reuse pages during a copy, so a copy that fills the disk would make the store's own writes fail.
+        Any thread may call it. Raises OSError, and does so before it starts unless the copy's disk has 1.25 times
+        `View.used_bytes` free: the store cannot reuse pages during a copy, so a copy that fills the disk would make the
+        store's own writes fail.
         """
         with self.read() as view:
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free

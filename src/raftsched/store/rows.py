@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 #   then the labels in order of key, each: u8 length, key, u16 length, value (utf-8)
 # scheduled_for_ms is the time of the occurrence that waits in the due index. For a one-off that has fired, it is that
 # of the newest occurrence. In JOB_AWAITING_TICKS, it is the last tick that was fired or skipped.
+# The first byte of payload_bytes is always 0, so JOB_PAYLOAD_BYTES leaves it out.
 JOB = struct.Struct(">BQQIIIQQH")
 JOB_STATE = 0
 JOB_LAST_EXECUTION = slice(1, 9)
@@ -75,7 +76,7 @@ DUE_COUNT = 1
 #   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
 #   44 attempt u16 (the latest attempt, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
 #   71 started_ms u64 | 79 ended_ms u64
-# The tail, or "extra", exists only once the execution has failed or was replayed:
+# The tail, or "extra", is added only when needed, such as after an attempt that failed, was snoozed or lost its lease:
 #   87 changed_ms u64 (FAILED, SNOOZED: when the next attempt is due; DEAD_LETTER: when it became a dead letter)
 #   95 replayed_as u64, or DISCARDED | 103 first_began_ms u64 (when the first failed or lost attempt was leased)
 #   111 error utf-8

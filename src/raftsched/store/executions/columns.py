@@ -227,6 +227,7 @@ class Segment:
         return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, times, extra)
 
     def after_backoff(self, status: bytes) -> "Segment":
+        """Returns the executions with the given status, and with the time of their retry (`changed_ms`) cleared."""
         state, extra = self.state[:_STATUS_AT] + status, keys.pack_id(0) + self.extra[_CHANGED_MS.stop :]
         return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
 

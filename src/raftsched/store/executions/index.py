@@ -6,9 +6,9 @@ It exists from level 2 on. A *section* is an aligned range of 1,024 execution id
     (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
 
 A *kind* is an execution state, with two exceptions: dead letters that were replayed or discarded have the kind
-RESOLVED, and successes without an earlier failure are in no bitmap. The bitmaps are exact. A *span* encloses the times
-of the latest events (`change_ms`) of all executions in its range of 2 ** `bits` ids. It only widens, and is deleted
-with the last of those executions.
+RESOLVED, and a success is in no bitmap unless its row has an *extra*, the tail that an earlier failed, snoozed or lost
+attempt leaves. The bitmaps are exact. A *span* encloses the times of the latest events (`change_ms`) of all executions
+in its range of 2 ** `bits` ids. It only widens, and is deleted with the last of those executions.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
 
 
 def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
-    """Returns a segment's kind (0 if it is not listed), and bounds on its executions' change times."""
+    """Returns a segment's kind (0 if it is in no bitmap), and bounds on its executions' `change_ms`."""
     status = one.status
     if not one.extra:
         return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)

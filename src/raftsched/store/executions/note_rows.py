@@ -16,7 +16,10 @@ _HEAD = struct.Struct(">QQHQd")
 
 
 class ProgressRow(NamedTuple):
-    """An execution's latest progress report, decoded."""
+    """An execution's latest progress report, decoded.
+
+    `sequence` orders the reports of one attempt, so that a late report does not overwrite a newer one.
+    """
 
     token: int
     sequence: int

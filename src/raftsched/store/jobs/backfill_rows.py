@@ -48,8 +48,9 @@ def ticks_key(backfill: int, first_ms: int) -> bytes:
 class BackfillRow:
     """A backfill, decoded. `state` is a value of raftsched.v1.BackfillState.
 
-    It covers the period from `start_ms` to `end_ms`. `interval_ms` is the pause between two of its steps, and
-    `priority` is that of its executions.
+    It covers the period from `start_ms` to `end_ms`, and works in timed *steps*: the first ones scan for ticks that
+    have run already, and each later one fires at most one tick. `interval_ms` is the pause after a tick has fired, and
+    `priority` is that of the backfill's executions.
     """
 
     job: int

@@ -30,7 +30,8 @@ def get_declaration(reader: Reader, key: bytes) -> command_pb2.Declaration | Non
 def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
     """Returns the id of the workflow with this id or name. Raises WorkflowNotFound.
 
-    A declaration can outlive its workflow, so a lookup by name may return the id of a deleted workflow.
+    A pruned workflow is still found by its name. A declaration can outlive its workflow, so a lookup by name may return
+    the id of a deleted workflow.
     """
     if not key.name:
         if workflow_size(reader, key.id) is None:

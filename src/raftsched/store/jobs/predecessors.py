@@ -91,7 +91,10 @@ def _naming_order(reader: View | Writer, workflow: int) -> bytes:
 
 
 def kept_workflows(view: View, workflow: int) -> list[int]:
-    """Returns all stored workflows that had this workflow's name before it, retiring or not, newest first."""
+    """Returns the stored workflows that had this workflow's name before it, retiring or not, highest id first.
+
+    It finds all the retiring ones. The search for the others is bounded by _MAX_NAMES_SEARCHED and _MAX_PREDECESSORS.
+    """
     key = declared_keys.workflow_name(workflow)
     if (named := view.get(view.tables.declared, key)) is None:
         return []

@@ -25,7 +25,7 @@ def burst_of(rate: int, burst: int) -> int:
 class LimitRow:
     """A limit, decoded. A `concurrency` or `rate` of 0 means unlimited.
 
-    `content` is the token bucket's level at `at_ms`.
+    `content` is the amount in the rate's token bucket at `at_ms`, in millionths of an execution.
     """
 
     concurrency: int
