@@ -49,7 +49,8 @@ LEADERSHIP_TRANSFER_S = 3.0
 LAST_RESPONSES_S = 0.5
 
 
-# Longer than name servers usually cache a negative lookup.
+# How long a starting node waits for its host names to appear in DNS. This is longer than name servers usually cache a
+# negative lookup.
 DNS_WAIT_S = 60.0
 DNS_POLL_INTERVAL_S = 0.5
 

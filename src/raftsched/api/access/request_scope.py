@@ -276,8 +276,9 @@ class _RequestCheck:
     def _check_namespaces(self, view: View, kind: Kind, key: Any, namespaces: Sequence[str]) -> None:
         if not namespaces and kind.not_found is not None:
             # The resource does not exist. Ids are never reused, so an id that was issued earlier can never refer to
-            # another namespace's resource. It may pass to the service, as a retried delete needs. An id that has not
-            # been issued yet could belong to any namespace by the time the call runs, so it is refused.
+            # another namespace's resource. A write, such as a retried delete, or one of the _HISTORY_REQUESTS may
+            # therefore pass it to the service. An id that has not been issued yet could belong to any namespace by the
+            # time the call runs, so it is always refused.
             if not (self._allows_deleted and key <= kind.newest(view)):
                 raise self._with_field(kind.not_found(key), key)
         elif self._namespace and set(namespaces) - {self._namespace}:

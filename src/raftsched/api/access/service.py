@@ -192,8 +192,9 @@ def _check_name(name: str, field: str) -> None:
 def _keep_within(grant: Grant, own: Grant) -> None:
     """Restricts a grant that a namespace's admin creates, so that it gives no more than `own`, that admin's grant.
 
-    Caps the new grant's rate limits and expiry in place. Raises PermissionDenied unless the new grant is for a token,
-    and names only queues that `own` includes.
+    Caps the new grant's rate limits and expiry in place, and narrows a viewer's or operator's "all queues" to the
+    queues of `own`. Raises PermissionDenied unless the new grant is for a token, and then names only queues that `own`
+    includes.
     """
     if grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise PermissionDenied("Only an admin of all namespaces may give a role to a person or a certificate.")

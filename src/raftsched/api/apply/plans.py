@@ -179,8 +179,9 @@ class Plan:
     def keep_times(self, times: list[command_pb2.AskedTimes]) -> None:
         """Stores the requested times in the declaration, for the next request to compare with.
 
-        If they differ from the stored ones, this sets `writes`, unless neither the old nor the new entries contain any
-        time.
+        `times` has one entry for each job. The entry is empty if the job gives no run time, start or delay, as with
+        most cron jobs. If the entries differ from the stored ones, this sets `writes`. The exception is that all old
+        and new entries are empty: they then differ only in number, which is not worth a command.
         """
         if times != list(self.declared.times):
             self.writes |= any(one.ByteSize() for one in (*times, *self.declared.times))

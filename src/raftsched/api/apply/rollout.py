@@ -31,8 +31,8 @@ Step = tuple[Resource, Plan]
 # A batch is closed once it reaches this many jobs or bytes. A single change is never split.
 _BATCH_JOBS = 50
 _BATCH_BYTES = 1024 * 1024
-# How often a change may conflict with other callers before the apply fails. Each conflict means that another caller's
-# change succeeded, so competing callers cannot all keep failing.
+# How many times a change may conflict with other callers before the apply fails. Each conflict means that another
+# caller's change succeeded, so competing callers cannot all keep failing.
 _ROUNDS = 100
 
 

@@ -1,9 +1,9 @@
 """Plans one workflow of an Apply request: create it, leave it unchanged, update its steps, or replace it.
 
-Steps are updated in place if only their settings change. A change to the set of steps, their dependencies or their job
-names replaces the whole workflow by a new one, its *successor*. The API calls steps "nodes". Each has a step name,
-which is unique in the workflow, and may also have a job name, which is unique in the namespace. A root is a step
-without upstreams.
+Steps are normally updated in place if only their settings change. The whole workflow is replaced by a new one, its
+*successor*, if the set of steps, their dependencies or their job names change, and in a few rarer cases (see
+`_compare`). The API calls steps "nodes". Each has a step name, which is unique in the workflow, and may also have a job
+name, which is unique in the namespace. A root is a step without upstreams.
 """
 
 import copy
@@ -117,7 +117,12 @@ def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRec
 
 
 def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ctx: PlanContext) -> None:
-    """Fills in the plan for a workflow that exists: no change, updates of its steps, or a replacement."""
+    """Fills in the plan for a workflow that exists: no change, updates of its steps, or a replacement.
+
+    Besides a change to the graph, these cause a replacement: a stored step is cancelled or removed, a root switches
+    between one-off and recurring, a new schedule has already ended, only some roots get a new schedule, or more than
+    UPDATES_MAX steps change.
+    """
     live = [name for name in stored if _live_job(stored, name)]
     reshaped = differences.of_sets("nodes", live, (node.name for node in nodes))
     settings, has_ended = [], False

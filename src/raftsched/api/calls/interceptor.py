@@ -35,7 +35,8 @@ from raftsched.model.errors import (
     TooManyRequests,
 )
 
-# The access log has one line per call. It has its own logger, so that operators can change its level or destination.
+# The access log has one line per failed call and, at DEBUG, per successful call. It has its own logger, so that
+# operators can change its level or destination.
 access_log = logging.getLogger("raftsched.access")
 log = logging.getLogger("raftsched.api.interceptor")
 
@@ -50,8 +51,8 @@ MAX_REQUEST_BYTES = {
 # The size limit of all other requests. It is enough for one job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20
 PUBLIC_PREFIX = "/raftsched.v1."
-# Calls that fail with these codes are logged as warnings. Other failures are the caller's fault, and are logged as
-# INFO.
+# Calls that fail with these codes are logged as warnings, unless the cause is nearly full disks. Other failures are the
+# caller's fault, and are logged as INFO.
 SERVER_FAULTS = frozenset({Code.INTERNAL, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED, Code.DEADLINE_EXCEEDED})
 
 

@@ -318,7 +318,10 @@ def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord])
 
 
 def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
-    """Yields a message for each worker. Handler names are included until MAX_HANDLER_BYTES is used up."""
+    """Yields a message for each worker. Handler names are included until MAX_HANDLER_BYTES is used up.
+
+    A worker gets no list of names if it accepts any handler, or any except certain ones.
+    """
     budget = MAX_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)

@@ -84,7 +84,8 @@ class EventService(event_pb2_grpc.EventServiceServicer):
     def _has_leader(self) -> bool:
         """Whether the node has a quorum.
 
-        Raises the error from ENDS_STREAMS if the node will receive no more entries.
+        Raises an error that ends the stream if the node is shutting down, has corrupt data, has stalled, or is not a
+        member of the cluster.
         """
         health = self._core.health
         if health in ENDS_STREAMS:

@@ -143,7 +143,8 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     """Explains a job that `raftsched apply` has replaced or pruned. Returns None for any other job.
 
     Two sources show a retirement. The audit record says who and when, but expires. A flag that is stored with the job
-    does not expire, but exists only from cluster level 3 on.
+    does not expire, but exists only from cluster level 3 on. A cancelled job without such a record also gets None, so
+    that it is explained as cancelled.
     """
     job_key, record = keys.pack_id(job.id), retirement(ctx.view, job.id)
     if record is None and (job.row.state == rows.JOB_CANCELLED or not retirement_flags.is_retired(ctx.view, job_key)):

@@ -1,11 +1,13 @@
 """Finds out why a ready execution has not been leased, for `raftsched why`.
 
-The possible obstacles are a paused queue, missing workers, a concurrency or rate limit, a concurrency key in use, and
-work of higher priority. A concurrency key limits how many executions of the jobs with that key run at once.
+The possible *obstacles* are a paused queue, missing workers, a concurrency or rate limit, and a concurrency key in use.
+A concurrency key limits how many executions of the jobs with that key run at once. An execution without an obstacle
+waits behind work of higher priority, or for a free worker.
 
-A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant, namespace, handler and
-concurrency key. A *profile* is the stored set of settings that similar jobs share. A *mixed range* stores together the
-executions of many lanes that fired at once.
+A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant, handler and concurrency key.
+Once a worker that is restricted to one namespace has connected, lanes are split by namespace too. A *profile* is the
+stored set of settings that similar jobs share. A *mixed range* stores together the executions of many lanes that fired
+at once.
 """
 
 from collections.abc import Iterator
@@ -96,8 +98,8 @@ def lasting_obstacles(
 def obstacle_kinds(ctx: ExplainContext, profile: Profile) -> tuple[bool, ...]:
     """Returns which obstacles the profile's executions have, without building explanations.
 
-    The flags say that no worker can run them, that their concurrency key is in use, and that each of the limits on them
-    has no capacity. All false means no obstacle.
+    The flags say that no worker can run them, that their concurrency key is in use, and that the limit of their queue,
+    of their tenant and of their handler has no capacity. A paused queue and draining workers have no flag.
     """
     limits, settings = ctx.machine.queues.limits, profile.message
     return (

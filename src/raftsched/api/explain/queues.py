@@ -1,8 +1,8 @@
 """Explains why a queue has a backlog or is idle, for `raftsched why`.
 
 An *obstacle* keeps ready executions from being leased, such as a pause, a missing worker or a full limit. Unless one
-blocks the whole queue, the explanation samples the oldest execution of each lane. A lane is the FIFO subqueue of ready
-executions with the same priority, tenant, namespace, handler and concurrency key.
+blocks the whole queue, the explanation samples the oldest execution of each lane. A lane is a FIFO subqueue of ready
+executions that have the same priority, tenant, handler and concurrency key.
 """
 
 from raftsched.api.explain.context import ExplainContext, make_explanation

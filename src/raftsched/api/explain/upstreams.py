@@ -111,7 +111,10 @@ def unfinished_upstreams(ctx: ExplainContext, job: JobRecord, instance_ms: int) 
 
 
 def lost_upstreams(ctx: ExplainContext, job: JobRecord) -> Explanation | None:
-    """Explains a recurring dependent job whose recurring upstreams are all gone. Returns None for any other job."""
+    """Explains a recurring dependent job none of whose recurring upstreams will run again.
+
+    Returns None for any other dependent job.
+    """
     assert job.wait is not None
     gone = list(id_columns.unpack_ids(job.wait.gone))
     if not gone or len(gone) < job.wait.total - job.wait.once:

@@ -113,10 +113,11 @@ def _read_headers(message: Any, route: Route, request: web.Request) -> None:
 
 
 def _refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for an empty namespace, or for a condition in a bulk action's filter that protobuf would drop.
+    """Raises Problem for a condition in a bulk action's filter that protobuf would drop.
 
     Protobuf cannot distinguish an empty value from an absent one, so the gRPC services cannot make this check. For
-    example, a bulk action whose filter has `"queue": ""` would silently affect all queues.
+    example, a bulk action whose filter has `"queue": ""` would silently affect all queues. This also applies
+    `_refuse_empty_namespace` to the body.
     """
     _refuse_empty_namespace(message, document)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):

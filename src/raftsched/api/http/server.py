@@ -32,8 +32,8 @@ from raftsched.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
 
-# Paths with these prefixes are subject to access control, and may not be called from other sites' pages. The other
-# paths serve no cluster data.
+# Paths with these prefixes, except /api/openapi.json, are subject to access control, and may not be called from pages
+# other than the members' dashboards. The other paths serve no cluster data.
 GUARDED = ("/api/", "/metrics")
 # These paths skip the check of the Host header, because load balancers send arbitrary values.
 PROBES = ("/healthz", "/readyz")

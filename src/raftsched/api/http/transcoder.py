@@ -115,10 +115,10 @@ class Transcoder:
 
 
 async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
-    """Resolves the job in the path, and checks If-Match.
+    """Looks up the job in the path where that is needed, and checks If-Match. `job` is the job's id or name.
 
-    The RPC still receives a name as a name, not as the resolved id. A list by name also covers the earlier jobs that
-    had the name and were replaced.
+    The RPC still receives a name as a name, not as the resolved id. That matters for lists: a list by name also covers
+    the earlier jobs that had the name and were replaced, whereas a list by id does not.
     """
     etags = wanted_etags(request)
     if route.name_field and not etags:

@@ -280,7 +280,11 @@ class CommandBuilder:
         return self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
 
     def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """Like `_interval`, for a cron schedule. An `@every` expression is stored as an interval."""
+        """Validates and adds a cron schedule. Returns its index, 0 and 0, since the state machine picks the first tick.
+
+        An `@every` expression is stored as an interval without a start, and gets the result that `_interval` would
+        give.
+        """
         namespace = job.namespace or DEFAULT_NAMESPACE
         asked = cron_key(job, namespace), bounds
         known = self._schedules.get(asked)

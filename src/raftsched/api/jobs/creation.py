@@ -26,8 +26,9 @@ from raftsched.v1 import job_pb2
 
 # Requests with at least this many jobs are converted on a thread, so that the event loop can still handle heartbeats.
 THREAD_FROM_JOBS = 50
-# An upper bound on the time between converting a request and applying its command. Only the latter time is stored with
-# a request id, so a retry is converted as of this much earlier.
+# An upper bound on the time between converting a request and applying its command. A request id is stored with the time
+# at which its command was applied. To find a time at which the request was still valid, a retry goes back from that
+# time by this much.
 _MAX_APPLY_DELAY_MS = limits.MINUTE_MS
 
 # The size limit of a whole command, including names and labels. The margin is for the fields that the core thread adds.

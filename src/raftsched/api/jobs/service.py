@@ -51,7 +51,7 @@ from raftsched.v1 import job_pb2, job_pb2_grpc
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
 # BulkCreateJobs yields to the event loop after this many requests, which take a millisecond or two.
 _BULK_YIELD_EVERY = 50
-# How often a cancel asks workers to drop the same execution. Once one worker has dropped it, it may be leased to
+# How many times a cancel asks workers to drop the same execution. Once one worker has dropped it, it may be leased to
 # another before the cancel is applied.
 CANCEL_ROUNDS = 4
 

@@ -29,8 +29,8 @@ log = logging.getLogger(__name__)
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 _MAX_SCRAPERS = 32
-# In a server's very first scrape, only series younger than this count as new. Zeroing older series would make old
-# events look like a sudden increase.
+# The first time that a Prometheus server scrapes this node, only series younger than this count as new, and so are
+# reported as 0 (see `Scraper`). Zeroing older series would make old events look like a sudden increase.
 NEW_MS = 5 * 60_000
 
 

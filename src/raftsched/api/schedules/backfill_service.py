@@ -31,7 +31,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import backfill_pb2, backfill_pb2_grpc, job_pb2
 
-# How often a create is attempted. It is retried if the job changes between computing the ticks and applying the
+# How many times a create is attempted. It is retried if the job changes between computing the ticks and applying the
 # command.
 ROUNDS = 3
 # The most executions that a preview reads to find out which ticks have already run.

@@ -21,7 +21,8 @@ from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.jobs.calendar_rows import CalendarRecord
 from raftsched.v1 import calendar_pb2, calendar_pb2_grpc, job_pb2
 
-# How often a change is attempted. It is retried if another caller changes the calendar between the read and the write.
+# How many times a change is attempted. It is retried if another caller changes the calendar between the read and the
+# write.
 ROUNDS = 4
 _LINEARIZABLE = job_pb2.ReadOptions(linearizable=True)
 

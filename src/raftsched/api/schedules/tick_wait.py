@@ -21,9 +21,11 @@ from raftsched.v1 import job_pb2
 
 
 async def wait_for_ticks(gate: CoreGate, jobs: Sequence[int], wall_ms: Callable[[], int], context: RpcContext) -> None:
-    """Waits until the jobs' tick tables reach the current time.
+    """Waits until the jobs' tick tables reach the current time, and each job that had run out of ticks has its next
+    one.
 
-    Raises the errors of `CoreGate.wait_readable`, such as ReadTimeout if the node stops applying log entries.
+    Does not wait for a schedule to which the leader cannot add a tick. Raises the errors of `CoreGate.wait_readable`,
+    such as ReadTimeout if the node stops applying log entries.
     """
     while jobs:
         now_ms = wall_ms()

@@ -58,8 +58,9 @@ def create_workflow_command(
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
     """Validates the step names, dependencies and roots. Returns the names, and each step's upstreams by position.
 
-    Also replaces each `H` in a cron expression, in place, by a value that is derived from the job's name. All roots
-    must tick together, so they all get the values of the root whose name sorts first.
+    An `H` in a cron expression stands for a value that is derived from the job's name, so it could differ between
+    roots. But all roots must tick together. If there are several, this therefore replaces each `H`, in place, by its
+    value for the root whose step name sorts first.
     """
     if not nodes:
         raise InvalidField("at least one step is required", field="nodes")

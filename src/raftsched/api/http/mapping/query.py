@@ -26,7 +26,8 @@ def parameters_of(message_type: Any) -> Mapping[str, Field]:
 def query_document(known: Mapping[str, Field], parameters: Iterable[tuple[str, str]]) -> dict[str, Any]:
     """Returns the JSON document for the parameters. Raises Problem, an HTTP error, for an unknown or malformed one.
 
-    A list is given by repeating its parameter. So is a map, with "key=value" each time.
+    A list is given by repeating its parameter or, unless its items are strings, by separating them with commas. A map
+    is given by repeating its parameter, with "key=value" each time.
     """
     document: dict[str, Any] = {}
     for name, text in parameters:
