@@ -64,7 +64,10 @@ class BulkLoop:
         self._replays: dict[int, _Replay] = {}
 
     def step(self, now_s: float) -> float | None:
-        """Proposes a step of the next action. Returns the seconds until the next call, or None if no time is known."""
+        """Proposes a BulkStep for the next action that may take one.
+
+        Returns the seconds that are left of the pause after the last BulkStep, or None outside that pause.
+        """
         if self._in_flight or self._idle_at_index == self._machine.applied_index:
             return None
         if now_s < self._not_before_s:

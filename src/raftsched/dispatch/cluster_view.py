@@ -90,9 +90,9 @@ class ClockView:
 class ClusterView:
     """The whole snapshot. `peers` has every member, including this node, and `leader_id` is None if no leader is known.
 
-    `is_cut_off` means that this node has lost contact: it had learned the commit index since it started, and has now
-    had no leader for longer than an election takes. `health` is a value of raftsched.v1.NodeHealth, `digest` is in hex,
-    and `now_ms` is the replicated clock.
+    `is_cut_off` means that this node has known no leader for longer than an election takes. It is never set on a node
+    that has yet to catch up from an empty disk. `health` is a value of raftsched.v1.NodeHealth, `digest` is in hex, and
+    `now_ms` is the replicated clock.
     """
 
     node_id: int

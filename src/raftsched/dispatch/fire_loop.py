@@ -132,7 +132,10 @@ class FireLoop:
         return self._next_due_ms
 
     def _backlog_is_low(self) -> bool:
-        """Whether any worker group could use more ready executions. Those that the group cannot lease do not count."""
+        """Whether any worker group could use more ready executions. Those that the group cannot lease do not count.
+
+        While no queue has a worker, returns whether all queues together have fewer than READY_ENOUGH ready executions.
+        """
         served = self._served_queues()
         if not served:
             return sum(self._machine.ready_by_queue.values()) < READY_ENOUGH

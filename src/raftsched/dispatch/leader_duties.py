@@ -200,7 +200,8 @@ def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mappi
     It does if an owner is dead or is to lose all its shards, or if at least an eighth of all shards would move. Credits
     change constantly, and following every change would cost more than the better balance gains.
     """
-    # An owner that is to lose all its shards is dead, draining or without workers, so its shards must move at once.
+    # An owner that is to lose all its shards is usually dead, draining or without workers, so its shards must move at
+    # once.
     if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):
         return True
     moved = sum(1 for old, new in zip(owners, wanted, strict=True) if old != new)

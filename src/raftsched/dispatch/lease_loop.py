@@ -225,7 +225,10 @@ class LeaseLoop:
         return min(waits_s, default=None)
 
     def lease_for(self, queue: str, handler: str, namespace: str) -> Callable[[], None] | None:
-        """Returns a function that proposes a Lease of one execution, or None if no stream could take it."""
+        """Returns a function that proposes a Lease of one execution for a stream that could take it.
+
+        Returns None if there is no such stream, and also while the cluster has any suspect.
+        """
         if self._machine.has_suspects():
             # A session may be waiting to become empty, so that a suspect of any of its queues can run there alone. It
             # must then get no other work, and only `step` checks for that.

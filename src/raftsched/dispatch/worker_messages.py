@@ -257,7 +257,10 @@ def _error_classes(failure: worker_pb2.Failure) -> list[str]:
 
 
 def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> list[tuple[command_pb2.Command, int]]:
-    """Returns the commands that store handlers' output and progress, with texts truncated. Raises ProtocolViolation."""
+    """Returns the commands that store handlers' output and progress, with texts truncated. Raises ProtocolViolation.
+
+    Below level 3, which introduced that storage, the notes are dropped and the list is empty.
+    """
     if not notes or level < levels.LEVEL_3:
         return []
     _check_items(len(notes), field)

@@ -175,7 +175,10 @@ class WorkerStream:
         self.send_queue.put_nowait(None)
 
     async def hello(self, message: worker_pb2.WorkerMessage, grant: Grant | None = None) -> bool:
-        """Handles the first message, which opens or joins a session. Returns False if that session has ended."""
+        """Handles the first message, which opens or joins a session.
+
+        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it.
+        """
         self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
             raise ProtocolViolation("the first message of a stream must be hello", field="hello")
@@ -406,10 +409,10 @@ class WorkerStream:
         self._core.post(find_dead_letters)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
-        """Proposes a Release, and retries it until it is applied, even after the stream has ended.
+        """Proposes a Release, and repeats it after each retryable error, even after the stream has ended.
 
-        The worker cannot retry it: it gets no response, and assumes that the release has arrived once a later heartbeat
-        is confirmed.
+        It gives up if MAX_RELEASED_AGAIN other retries are waiting already. The worker cannot retry it: it gets no
+        response, and assumes that the release has arrived once a later heartbeat is confirmed.
         """
 
         def again() -> None:
