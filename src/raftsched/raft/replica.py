@@ -256,9 +256,9 @@ class Replica:
 
     @property
     def has_joined(self) -> bool:
-        """Whether this node's log has at some time held all committed entries.
+        """Whether the log on this node's current disk has at some time held all committed entries.
 
-        False while it recovers from an empty disk.
+        False while it recovers from an empty disk. A restart does not reset it.
         """
         return self._log.joined
 

@@ -248,9 +248,9 @@ class Replication:
     # --- the leader's view of its followers ---------------------------------------------------------------------------
 
     def in_contact(self, nodes: Collection[int]) -> int:
-        """Counts those of `nodes` that have responded recently and can acknowledge entries.
+        """Counts those of `nodes` that have responded within `leader_fallback_ms` and can acknowledge entries.
 
-        The leader itself counts.
+        The leader itself always counts, if it is among `nodes`.
         """
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
         own, last_contact_s = self._config.node_id, self._consensus.last_contact_s
