@@ -54,7 +54,8 @@ class NodeConfig:
     drain_grace_s: float = 10.0
     # The default retention, for jobs that set none. The leader's value applies.
     retention: RetentionSettings = field(default_factory=RetentionSettings)
-    # New work is refused while too many nodes have less free space than this. None: derived from the disk's size.
+    # A node's disk is low with less usable space than this. New work is refused if the loss of the nodes with low disks
+    # would leave no majority (disk_watch.py). None: derived from the disk's size.
     disk_reserve_bytes: int | None = None
     # Pins the cluster's level (the version of its replicated behaviour), so that a downgrade stays possible.
     upgrade_hold: bool = False

@@ -276,7 +276,7 @@ class Core:
 
     @property
     def health(self) -> int:
-        """The NodeHealth as of the core thread's last round, or STALLED if that round was too long ago."""
+        """The NodeHealth as of the core thread's last round, or STALLED if the next is overdue by STALLED_AFTER_S."""
         return cluster_pb2.NODE_HEALTH_STALLED if self._is_stalled else self._health
 
     @property
@@ -300,7 +300,8 @@ class Core:
     async def status(self) -> ClusterView:
         """Returns this node's view of the cluster.
 
-        If the core thread is stalled, returns the last saved view, flagged as such.
+        If the core thread is stalled, returns the last saved view, but with the health STALLED, no leader and no
+        quorum.
         """
         try:
             return await self._call_on_core(self._engine.view)

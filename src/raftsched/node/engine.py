@@ -451,10 +451,10 @@ class Engine:
 
     @property
     def _dispatch_capacity(self) -> int:
-        """The credit of this node's workers: how many executions they have leased or would accept.
+        """The credit of this node's workers: an estimate of how many executions they can take at once.
 
-        It is 0 during a graceful stop, although workers still send credit, so that the leader reassigns this node's
-        shards.
+        Each worker counts with the most executions that it has ever asked for and not yet received. The result is 0
+        during a graceful stop, although workers still send credit, so that the leader reassigns this node's shards.
         """
         return 0 if self._draining else self.lease_loop.capacity
 

@@ -26,7 +26,8 @@ _AT_ONCE_S = float("-inf")
 
 # A peer that has not reported for this long loses its shards to the other nodes.
 LOSES_SHARDS_AFTER_S = 2.0
-# So does a peer whose state lags by more than this, because it would fire and lease late.
+# A peer also loses its shards if it takes longer than this to apply an entry that the leader has applied, because it
+# would fire and lease late.
 BEHIND_AFTER_S = 5.0
 
 # A member is shown as silent after this long without a report, which is three of the longest intervals between reports.
@@ -86,8 +87,8 @@ class ReportSchedule:
 
 @dataclass(slots=True)
 class _Peer:
-    # The credit of the peer's workers (how many executions they have leased or would accept), and when the peer last
-    # reported it.
+    # The credit of the peer's workers (an estimate of how many executions they can take at once), and when the peer
+    # last reported it.
     credit: int
     reported_s: float
     # The peer's lag is measured against a target, `expected_index`. When the peer reports that it has applied that

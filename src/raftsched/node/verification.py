@@ -265,8 +265,9 @@ class VerifyTimer:
 class _Throttle:
     """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort a cancelled one.
 
-    It also aborts the scan once half of the disk's free space is used up. LMDB reuses no page while a read view is
-    open, so a large and busy state could fill the disks of all nodes at the same time.
+    It also aborts the scan once the disk has less than half of the free space that it had when the verification began.
+    LMDB reuses no page while a read view is open, so a large and busy state could fill the disks of all nodes at the
+    same time.
     """
 
     def __init__(

@@ -101,10 +101,10 @@ class AlarmWatch:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
-        """Yields an alarm for each stalled queue: one in which a ready execution has waited for
-        `queue_stalled_after_ms`.
+        """Yields an alarm for each stalled queue, up to MAX_STALLED_QUEUES.
 
-        Checks all queues that have an alarm, and the next _QUEUES_PER_CHECK of the others.
+        A queue is stalled if it is not paused, and a ready execution has waited in it for more than
+        `queue_stalled_after_ms`. Checks all queues that have an alarm, and the next _QUEUES_PER_CHECK of the others.
         """
         limit_ms = self._settings.queue_stalled_after_ms
         if not limit_ms:

@@ -17,8 +17,9 @@ from raftsched.v1.alert_pb2 import Alert
 
 DEAD_LETTERS_PER_CHECK = 200
 _RUNS_FOR_SUCCESS = 16
-# JobWatch checks a job whose alert was rate-limited again after WINDOW_MS, the period of the rate limit. The summary of
-# a timed rule (such as "runs too long") stays open this long, so that such jobs get their own alerts first.
+# JobWatch checks a job whose alert was rate-limited again after WINDOW_MS, the period of the rate limit. So the summary
+# of a timed rule (such as "runs too long") stays open this long after the rule is within its limits again, and such
+# jobs get their own alerts first.
 _RECHECK_MS = alerts.WINDOW_MS + 10_000
 
 
@@ -70,7 +71,8 @@ class SummaryWatch:
     def _is_unreported(self, rule: Rule, number: int) -> bool:
         """Whether dead letter `number` breaches the rule, while its job has no alert of its own and no later success.
 
-        Only the job's newest _RUNS_FOR_SUCCESS executions are searched for a success.
+        It is false if the job is cancelled or deleted. Only the job's newest _RUNS_FOR_SUCCESS executions are searched
+        for a success, and the success of a replay does not count.
         """
         machine, view = self._machine, self._machine.view()
         dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
