@@ -128,7 +128,8 @@ def _require_channel(context: ApplyContext, name: str, field: str) -> None:
 def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> Done:
     """Raises and resolves the alerts in a node's report. Raises InvalidField.
 
-    A stale or duplicate report is ignored, because it could reopen an alert that has been resolved since.
+    A report is ignored if, since it was computed, the Raft term has changed, a report has been applied, or a rule has
+    been removed or redefined. Such a report could reopen an alert that has been resolved in the meantime.
     """
     for alert in command.raised:
         if len(alert.namespace + alert.handler + alert.queue) > limits.NAMESPACE_MAX_LENGTH + limits.QUEUE_MAX_LENGTH:

@@ -19,8 +19,8 @@ from raftsched.state.rules import audit
 from raftsched.state.rules.requests import request_ids
 from raftsched.store.records import audit_rows
 
-# How long an announcement is kept. Raft makes or rejects a change within seconds, so an older announcement was
-# rejected. The next AnnounceMember removes it.
+# How long an announcement is kept. Raft makes or rejects a change within seconds, so the change in an older
+# announcement must have been rejected. The next AnnounceMember removes that announcement.
 KEPT_MS = limits.MINUTE_MS
 MAX_ANNOUNCEMENTS = 1_000
 

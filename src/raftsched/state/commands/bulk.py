@@ -41,7 +41,7 @@ from raftsched.v1 import bulk_pb2, execution_pb2
 MAX_RUNNING = 100
 MAX_KEPT = 1_000
 REFUSALS_KEPT = 20
-# A step ends after this many items or written rows, which takes about 5 to 10 ms.
+# One BulkStep ends after this many items or written rows, which takes about 5 to 10 ms.
 STEP_ITEMS = 100
 STEP_ROWS = 600
 # The end of the year 9999, beyond which a Timestamp is not valid.
@@ -136,11 +136,11 @@ def _step_over_due_jobs(
     action: bulk_pb2.BulkAction,
     budget: Budget,
 ) -> Done:
-    """Applies a step of a bulk cancel of executions that has passed all execution ids, and now covers its due jobs.
+    """Applies a BulkStep of a bulk cancel of executions that has passed all execution ids, and now covers due jobs.
 
-    These jobs were due when the action was previewed, but had not fired, and so had no execution to cancel. The items
-    are job ids. Each job is fired if it is still waiting. Then its executions with ids above the action's `newest_id`
-    are cancelled.
+    These jobs were due at the action's preview (its dry run), but had not fired, and so had no execution to cancel. The
+    items are job ids, and their ranks follow those of the executions. Each job is fired if it is still waiting. Then
+    the executions of its overdue occurrences are cancelled; their ids are above the action's `newest_id`.
     """
     due_ms, changed = action.due_jobs.due_time.ToMilliseconds(), []
     for count, job in enumerate(command.items):

@@ -64,9 +64,10 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
 def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     """Processes up to `limit` expired deadlines of each kind, oldest first, and advances the background work.
 
-    It processes fewer if they cause many writes, as the session of a worker with thousands of leased executions does.
-    Sessions and run timeouts wait for the end of a new leader's grace period, because a worker could neither send
-    heartbeats nor report a timely success while the cluster had no leader.
+    Each session that it ends lowers that limit by one for the other kinds. It also processes fewer deadlines if they
+    cause many writes, as the session of a worker with thousands of leased executions does. Sessions and run timeouts
+    wait for the end of a new leader's grace period, because a worker could neither send heartbeats nor report a timely
+    success while the cluster had no leader.
     """
     limit = min(command.limit, MAX_DEADLINES)
     budget = Budget(context.writer)

@@ -89,8 +89,9 @@ def ensure_with(
 def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:
     """Records the workflow's name.
 
-    An apply may also adopt a workflow: give the name to one that already exists. The time of that is recorded too,
-    because the workflow's id then does not show which other workflows had the name before it.
+    An apply may also adopt a workflow: give the name to one that already exists. From level 3 on, the newest job id and
+    the command's token are then recorded too, to date the adoption. The workflow's own id does not show which other
+    workflows had the name before it.
     """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
     if context.level >= levels.LEVEL_3 and not is_created and writer.get(table, key) is None:
@@ -171,10 +172,10 @@ def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequen
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
-    """Completes the new jobs whose schedule had already ended by the clock of the node that planned the change.
+    """Sets to COMPLETED the new jobs whose schedule had ended by the clock of the node that planned the change.
 
-    The replicated clock may lag behind that clock. A cron job that still has a tick by the replicated clock is not
-    completed.
+    The replicated clock may lag behind that clock. A cron job that still has a tick by the replicated clock keeps
+    waiting for that tick.
     """
     for job, new in zip(created, change.create.jobs, strict=True):
         if new.schedule and change.create.schedules[new.schedule - 1].has_ended:

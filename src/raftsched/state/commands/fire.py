@@ -73,7 +73,10 @@ class _Step(NamedTuple):
 
 
 def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
-    """Fires up to `limit` due jobs and retries of the command's shards. Raises InvalidField."""
+    """Fires up to `limit` due jobs and retries of the command's shards, or else those that it lists in `ahead`.
+
+    Raises InvalidField.
+    """
     return fire_with(context, command, due.take, Batch, _fire_jobs)
 
 

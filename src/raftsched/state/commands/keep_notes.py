@@ -37,7 +37,9 @@ def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> A
 
 
 def check_note(note: worker_pb2.Note, field: str) -> None:
-    """Raises InvalidField if the note's output or progress is too large, or its total is negative or not finite."""
+    """Raises InvalidField if the note's output or progress is too large, or `progress.total` is negative or
+    not finite.
+    """
     for name, size, most in (
         ("output", len(note.output.encode()), limits.OUTPUT_MAX_BYTES),
         ("progress.value", len(note.progress.value), limits.PROGRESS_MAX_BYTES),

@@ -83,7 +83,10 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
 
 
 def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
-    """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size."""
+    """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size.
+
+    There are none while the session has leased a suspect that must run alone on its worker.
+    """
     if context.suspects.runs_alone(session):
         return []
     suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
@@ -91,7 +94,11 @@ def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]
 
 
 def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
-    """Returns the executions that may still start. Ends those of cancelled jobs, and those past a deadline."""
+    """Returns the executions that may still start, and ends the others.
+
+    An execution may not start if its job was cancelled, or if it has exceeded the job's `start_deadline` or
+    `max_elapsed` (the limit on the total time of its attempts and retries).
+    """
     if context.cancelling:
         taken = _filter(context, taken, _without_cancelled)
     found = context.catalog.traits(groups.count_by_profile(taken))

@@ -58,9 +58,10 @@ def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
 
 
 def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
-    """Resumes a job; does nothing if it is not paused. Raises JobNotFound or JobStateForbids.
+    """Resumes a paused job. The next Fire command decides which missed occurrences run.
 
-    The next Fire command decides which missed occurrences run.
+    Does nothing for a job that is not paused and can still run. Raises JobNotFound, or JobStateForbids if the job will
+    not run again, for example because it is cancelled or has been replaced.
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:

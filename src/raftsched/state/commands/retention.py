@@ -398,8 +398,9 @@ def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], 
 def _skips_since_ms(context: ApplyContext, defaults: _Defaults, job_key: bytes) -> int | None:
     """Returns the cutoff for a job's ranges of skipped ticks: ranges that end before it are removed.
 
-    Returns None if the job no longer exists, in which case all its ranges are removed. If the job keeps its newest N
-    executions, ranges are kept back to the oldest of these.
+    Returns None if the job no longer exists, in which case all its ranges are removed. The cutoff is the start of the
+    job's retention age or, if that is later, the scheduled time of the oldest of the N executions that the job keeps.
+    From level 3 on, a recurring job with downstreams keeps its ranges for at least UPSTREAM_SKIPS_KEPT_MS.
     """
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:

@@ -183,9 +183,10 @@ def _write(context: ApplyContext, session: int, before: rows.SessionRow, row: ro
 def _revoke_unlisted(
     context: ApplyContext, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
 ) -> None:
-    """Revokes the lease blocks that the heartbeat does not list, although they had time to reach the worker.
+    """Revokes the lease blocks that the heartbeat does not list, if they were granted before `leased_before_ms`.
 
-    Their executions become ready for other workers. If the budget runs out, the next heartbeat revokes the rest.
+    A newer block may still be on its way to the worker. The revoked executions become ready for other workers. If the
+    budget runs out, the next heartbeat revokes the rest.
     """
     listed = set(id_columns.split_ids(renewal.held_tokens))
     for key in lease_blocks.of_session(context, renewal.session):

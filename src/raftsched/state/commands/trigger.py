@@ -1,4 +1,7 @@
-"""Applies TriggerJob, which runs a job now, outside its schedule but subject to its overlap policy."""
+"""Applies TriggerJob, which runs a job now, outside its schedule.
+
+The job's overlap policy applies to that run, unless the command sets `ignore_overlap`.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
