@@ -77,8 +77,9 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
     """Returns the scheduled times that a backfill from `start_ms` on need not run, as a set and a cutoff.
 
     The set has the times in the job's overlap queue, and those of up to `limit` of its newest executions. If the search
-    reaches an execution that retention has removed, the cutoff is the firing time of the oldest execution read, and all
-    times up to it count as run. Otherwise the cutoff is 0.
+    reaches an execution that retention has removed, all times up to the cutoff count as run. The cutoff is then the
+    firing time of the oldest execution read (MAX_MS if none was), plus the time by which jitter fires the job early.
+    Otherwise the cutoff is 0.
     """
     execution_key, job_key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
     ran = set(queued_ms(view, job_key))

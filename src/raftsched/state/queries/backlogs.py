@@ -67,8 +67,8 @@ class QueueFigures:
 def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False, behind_ms: int = 0) -> QueueFigures:
     """Returns the statistics of all queues. `now_ms` is the node's own clock. Thread-safe.
 
-    Unfired jobs are counted only once the oldest of them has been due for `behind_ms`. `afresh` bypasses the cached
-    count.
+    Unfired jobs are counted only once some job or retry, of any queue, has been due for `behind_ms`. `afresh` bypasses
+    the cached count.
     """
     oldest_ms = oldest_due_ms(view)
     if oldest_ms is None or oldest_ms > now_ms - behind_ms:

@@ -74,8 +74,8 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
 def _is_in_time(view: View, matcher: ExecutionMatcher, job: int, job_row: bytes) -> bool:
     """Whether the filter's time range overlaps the time from the job's creation to its due time.
 
-    This also accepts a job that is due after the range. Such a job does not fire, because the due time in `due_jobs` is
-    within the range.
+    This also accepts a job that is due after the range. That is harmless: the action fires only jobs that are due by
+    the time in `due_jobs`, and that time is within the range.
     """
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     return matcher.overlaps(created_ms, max(created_ms, _due_ms(view, job, job_row)))

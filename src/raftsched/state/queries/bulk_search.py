@@ -39,7 +39,7 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
 }
 # Cancelling or deleting a job whose runs may overlap reads up to a thousand of its executions. This extra cost keeps
-# the number of such jobs in one step small.
+# the number of such jobs in one BulkStep small.
 _HISTORY_COST = 2_000
 # The cost of starting a scan, and the factor by which the id windows of `_oldest_first` grow.
 _WINDOW_COST = 200

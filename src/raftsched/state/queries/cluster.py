@@ -73,7 +73,10 @@ def oldest_due_ms(view: View) -> int | None:
 
 
 def queue_names(view: View, limit: int) -> list[str]:
-    """Returns the first `limit` queue names, in order, that any job, execution or limit refers to."""
+    """Returns the first `limit` queue names, in order, that any job, execution or limit refers to.
+
+    A name that is no longer referred to is still returned until the sweep has removed it.
+    """
     prefix = bytes((keys.QUEUE,))
     names: list[str] = []
     cursor = view.cursor(view.tables.interned)

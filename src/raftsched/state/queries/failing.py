@@ -31,7 +31,11 @@ MAX_STREAK_LINKS = 1_000
 
 @dataclass(slots=True)
 class FailingJob:
-    """A failing job. `latest` is its newest failed execution. `workflow` is 0 unless the job is a workflow's step."""
+    """A failing job. `latest` is its newest failed execution, and `since_ms` the start of that one's first failed
+    attempt.
+
+    `workflow` is 0 unless the job is a workflow's step.
+    """
 
     id: int
     latest: Found
@@ -113,9 +117,9 @@ def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob 
 
 
 def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
-    """Whether the job has succeeded since the dead letter.
+    """Whether the job has succeeded since the execution `dead_letter`.
 
-    Also true if that is not among its _RECOVERY_LINKS newest.
+    It is assumed to have succeeded if it has had _RECOVERY_LINKS or more executions since, because no more are read.
     """
     if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
         return False

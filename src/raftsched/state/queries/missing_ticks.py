@@ -15,7 +15,10 @@ _LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
 
 
 def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, int]:
-    """Maps each of the jobs' schedules whose computed ticks end before `now_ms` to the time at which they end."""
+    """Maps each of the jobs' schedules whose computed ticks end before `now_ms` to the time at which they end.
+
+    A schedule is omitted if its very last tick has been computed, since none of its ticks is then missing.
+    """
     short: dict[int, int] = {}
     for _, row in _recurring(view, jobs):
         table = view.get(view.tables.meta, meta_keys.meta_tick_table(row.schedule))

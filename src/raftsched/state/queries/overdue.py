@@ -219,9 +219,10 @@ class OverdueSearch:
 
     @cached_property
     def _ancestors(self) -> "list[OverdueSearch]":
-        """Searches for up to MAX_ANCESTORS ancestors, found depth first so that a root is reached early.
+        """One OverdueSearch for each of up to MAX_ANCESTORS ancestors, found depth first so that a root is reached
+        early.
 
-        If no root is reached, the workflow's first step is used in its place.
+        If no root is among that many ancestors, the workflow's first step is added in place of one.
         """
         found: dict[bytes, OverdueSearch] = {}
         stack = id_columns.split_ids(self._wait.upstreams) if self._wait else []
@@ -240,7 +241,10 @@ class OverdueSearch:
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
 
     def _roots_due_ms(self) -> int:
-        """Returns when a one-off dependent job is due: with its last root, or its first if one success suffices."""
+        """Returns when a one-off dependent job is due: at the latest due time among its roots.
+
+        If its rule needs only one upstream's success, it is due at the earliest of these times instead.
+        """
         times_ms = [one._job.scheduled_for_ms + one._jitter_ms for one in self._ancestors if one._wait is None]
         needs_one = self._wait is not None and self._wait.rule == Rule.ANY_SUCCESS
         return (min if needs_one else max)(times_ms, default=0)
@@ -274,7 +278,10 @@ class OverdueSearch:
                 return
 
     def _unstarted_ms(self, after: _HistoryPosition) -> Iterator[int]:
-        """Yields the due times of this ancestor's occurrences that are waiting to start or have missed their start."""
+        """Yields the due times of this ancestor's occurrences that are waiting to start or have missed their start.
+
+        `after` is the position of the downstream job's last start. Executions and skips from before it are ignored.
+        """
         if (self._downstream or self).examined > _MAX_EXAMINED_IN_TOTAL:
             return
         for one in self._unfinished(alert_pb2.ALERT_KIND_NEVER_STARTED, None):

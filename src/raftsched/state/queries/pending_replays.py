@@ -19,7 +19,10 @@ _FAILED_REPLAY = (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
 def awaits_replay(view: View, job: JobRecord) -> bool:
-    """Whether a one-off job's rule can still be met if all replays in progress upstream of it succeed."""
+    """Whether the job is an UPSTREAM_FAILED one-off whose rule can still be met if the replays upstream of it succeed.
+
+    Only replays in progress count. The result is False if the search has to stop at _MAX_EDGES.
+    """
     if job.row.state != rows.JOB_UPSTREAM_FAILED or job.wait is None or job.wait.recurring:
         return False
     first, edges = keys.pack_id(job.id), 0

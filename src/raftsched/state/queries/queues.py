@@ -33,7 +33,10 @@ _ROW_WORK = 3
 def list_queues(
     view: View, figures: QueueFigures, *, prefix: str, busy: bool, after: str, limit: int
 ) -> Page[QueueStats, str]:
-    """Returns up to `limit` queues whose names follow `after`. With `busy`, omits idle queues that are not paused."""
+    """Returns up to `limit` queues whose names begin with `prefix` and follow `after`.
+
+    With `busy`, returns only queues that have ready or running work, or are paused.
+    """
     start = max(prefix, after + "\0")
     without_jobs = (name for name in [*figures.live.pauses, *figures.live.worker_groups.queues] if name >= start)
     # Queues that are paused or have workers are listed even without jobs. Only as many of their names are taken as the
@@ -65,7 +68,9 @@ def _interned(view: View, start: str) -> Iterator[str]:
 def queue_history(view: View, queue: str, now_ms: int) -> dict[int, Figures]:
     """Returns a queue's history: a time series of its statistics, in buckets of fixed length that are called steps.
 
-    The result is keyed by bucket start, oldest first. It omits buckets from before the history's first row.
+    The result is keyed by bucket start, oldest first. It begins no earlier than the oldest bucket that is stored for
+    any queue, because nothing is known about the time before. A later bucket in which this queue has no row is all
+    zeros.
     """
     table = view.tables.queue_history
     if not (cursor := view.cursor(table)).first():
@@ -93,7 +98,10 @@ def count_retrying(view: View, queue: str) -> Count:
 
 
 def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
-    """Counts the queue's jobs whose next run is in the future."""
+    """Counts the queue's jobs that have a due time in the future.
+
+    A job that is paused or waits for upstreams has none.
+    """
     is_of_queue = cache(lambda profile: get_profile(view, profile).queue == queue)
     number = work = 0
     for key, value in _rows_ahead(view, now_ms):

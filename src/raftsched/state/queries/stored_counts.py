@@ -37,7 +37,8 @@ def by_namespace(view: View, kind: bytes) -> dict[str, int]:
 def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[WatchedJob]:
     """Returns up to `limit` watched jobs, the longest overdue first.
 
-    Jobs that are not overdue follow in order of id, so that successive scrapes report the same jobs.
+    A job is overdue if it has had a scheduled time since its last success, and the first such time is before
+    `overdue_before_ms`. The other jobs follow in order of id, so that successive scrapes report the same jobs.
     """
 
     def urgency(item: tuple[bytes, bytes]) -> int:

@@ -119,9 +119,10 @@ class Graph:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the workflow is paused: all its roots that can still fire are paused.
+        """Whether the workflow is paused: it has live roots, and all of them are paused.
 
-        If no root can fire any more, the other steps that can still start must all be paused instead.
+        A step is live if its job is paused, or waits for a due time or for upstreams. If no root is live, the same test
+        is applied to the other steps.
         """
         live = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
         for jobs in (self.roots, self.jobs):
@@ -130,7 +131,10 @@ class Graph:
         return False
 
     def runs(self, before_ms: int, limit: int) -> list[Run]:
-        """Returns up to `limit` runs with scheduled times before `before_ms`, newest first."""
+        """Returns up to `limit` runs with scheduled times before `before_ms`, newest first.
+
+        The only run of a one-off workflow is returned only if one of its steps has an execution.
+        """
         if not self.recurs:
             run = self.coming_run()
             return [run] if run.scheduled_for_ms < before_ms and any(cell.execution for cell in run.cells) else []
