@@ -22,8 +22,9 @@ from raftsched.store.writer import Writer
 # The most executions in mixed ranges. This bounds the memory (8 bytes each) and the time of a restart. Further
 # executions are stored in ordinary ranges, which have one lane each.
 MOST_MIXED = 4_000_000
-# A range's row lists the lane of each execution. When only this many executions are left ready, the others are dropped
-# from the list. Otherwise a single execution that waits for a limit could keep a list of 100 kB stored.
+# A range's row lists the lane of each execution. When the number of executions that are still ready falls to the first
+# of these values, and again at the second, the others are dropped from the list. Otherwise a single execution that
+# waits for a limit could keep a list of 100 kB stored.
 _FEW_LEFT, _FEWEST_LEFT = 128, 8
 # From this many bits on, it is faster to set them in a string of digits than in a big integer.
 _MANY_BITS, _ONE = 32, ord("1")

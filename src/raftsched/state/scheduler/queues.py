@@ -79,8 +79,8 @@ class Queues:
         # By queue: the time at which its oldest ready execution became ready, rounded down to a second.
         self.ready_since_ms: dict[str, int] = {}
         self.total_ready = 0
-        # The backlogs that state/queries/backlogs.py last estimated, by queue, after the range of times for which they
-        # may be reused. That module writes this cache, on any thread.
+        # The latest estimate of state/queries/backlogs.py, as a pair: the range of times at which it may be reused, and
+        # the backlogs by queue. That module writes this cache, on any thread.
         self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
         # The successes and failures in the entry that is being applied, by queue and Flow. At the end of the entry they

@@ -258,10 +258,10 @@ class ReadyLanes:
         return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
 
     def take_without_namespace(self, limit: int) -> dict[int, int]:
-        """Removes up to `limit` executions from the old lanes that namespaces shared, after each has got its own lanes.
+        """Removes up to `limit` executions from the old lanes that all namespaces shared.
 
-        Returns the time at which each execution became ready, by id. The caller moves them to the new lanes with
-        `put_back`.
+        It is called after lanes have been split by namespace. Returns the time at which each execution became ready, by
+        id. The caller moves the executions to the new lanes with `put_back`.
         """
         amounts: dict[bytes, int] = {}
         older = (lane for lane in self._group_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
@@ -353,7 +353,10 @@ class ReadyLanes:
         return self._mixed.heads(queue, most)
 
     def last_tenant(self, priority: bytes) -> bytes:
-        """Returns the 4-byte id of the tenant that was served last at a priority of a queue, or b"" if none was."""
+        """Returns the 4-byte id of the tenant that was served last at a priority of a queue, or b"" if none was.
+
+        Leases to worker groups that have their own cursors do not count.
+        """
         cursor = self._cursors[priority]
         return limit_rows.TENANT_CURSOR.unpack(cursor)[0] if cursor else b""
 

@@ -81,9 +81,9 @@ class _RoundRobin:
         return wanted - left
 
     def _allocate_pass(self, members: Sequence[bytes], left: int) -> int:
-        """Gives every member the same number of quanta, as many as fit into `left`.
+        """Offers every member the same number of quanta: as many as fit into `left`, but at least one.
 
-        Returns the amount still unallocated.
+        Stops when `left` is used up, and returns the amount still unallocated.
         """
         weights = list(map(self._weights.get, members, repeat(1))) if self._weights else [1] * len(members)
         rounds, take, used = left // sum(weights) or 1, self._take, self.used

@@ -1,7 +1,8 @@
 """Tracks which handlers each open session has, and groups the sessions by them.
 
-A worker group is the set of sessions that serve one queue with the same handlers. The scheduler leases a group only
-executions that it can run. A session that has not named its handlers counts as having all of them.
+A worker group is the set of sessions that serve one queue with the same handlers, and with the same namespace if they
+are restricted to one. The scheduler leases a group only executions that it can run. A session that has not named its
+handlers counts as having all of them.
 """
 
 from collections.abc import Collection, Mapping
@@ -95,7 +96,7 @@ class WorkerGroups:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
 
     def end(self, session: int) -> None:
-        """Removes a session from its groups and deletes its rows here.
+        """Removes a session from its groups, and deletes the stored rows with its handlers and its namespace.
 
         Call it while the session is still listed as open.
         """
