@@ -102,7 +102,7 @@ def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[
 class AlertIndex:
     """Mirrors the rules, channels and open alerts of the table `alerts`.
 
-    The code in state/rules/alerts/ writes the table, and updates this index with it, on the core thread.
+    state/commands/alerts.py and state/rules/alerts/ write the table, and update this index with it, on the core thread.
 
     Invariant: each alert in `open` is also either in `alarms`, or in both its rule's `open` and `by_job`.
     """
@@ -150,7 +150,9 @@ class AlertIndex:
         return self.rules.get(alert_rows.rule(alert.namespace, alert.rule))
 
     def is_full(self, rule: Rule, now_ms: int) -> bool:
-        """Whether a bound on open or recently raised alerts keeps the rule from raising one for a single job."""
+        """Whether the rule has reached a bound on open or recently raised alerts, and may raise only its
+        summary alert.
+        """
         if len(rule.open) >= alerts.OPEN_PER_RULE or len(self.open) >= alerts.OPEN_IN_ALL:
             return True
         return rule.raised >= alerts.RAISED_PER_WINDOW and 0 <= now_ms - rule.window_ms < alerts.WINDOW_MS

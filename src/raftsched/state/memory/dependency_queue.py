@@ -54,9 +54,9 @@ class DependencyQueue:
     def add_excluded(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
         """Queues the notification that a recurring job may have skipped the ticks from `first_ms` to `last_ms`.
 
-        Each downstream passes such a notification on, so a job that depends on the origin along several paths would get
-        it once for each path. A flag row therefore records that the item is queued, and a second call does nothing
-        until work on the item begins.
+        Each downstream passes such a notification on, so a job that depends on the skipping job along several paths
+        would get it once for each path. A flag row therefore records that the item is queued, and a second call does
+        nothing until work on the item begins. Nothing is queued for a job without downstreams.
         """
         writer, flag = self._writer, keys.excluded_flag(job_key, first_ms, last_ms)
         has_downstreams = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
@@ -65,7 +65,10 @@ class DependencyQueue:
             self.add(Work(WorkKind.EXCLUDED, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
 
     def is_end_pending(self, job_key: bytes, instance: bytes) -> bool:
-        """Whether the job has ended for this instance, and its downstreams have not all been notified yet."""
+        """Whether a NOTIFY item for the job's run at one scheduled time is still queued.
+
+        `instance` is that time, packed.
+        """
         ends, time_ms = self._ends_of(job_key), keys.unpack_id(instance)
         return (time_ms, True) in ends or (time_ms, False) in ends
 

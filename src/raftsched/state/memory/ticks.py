@@ -109,7 +109,10 @@ class TickTables:
         return int(before)
 
     def early_ms(self, schedule: int) -> int:
-        """Returns the most by which jitter makes any current or former job of the schedule due before its tick."""
+        """Returns the most by which jitter makes any current or former job of the schedule due before its tick.
+
+        The value falls only when no job uses the schedule any more, and is then reset to 0.
+        """
         value = self._writer.get(self._tables.meta, meta_keys.meta_early(schedule))
         return keys.unpack_id(value) if value is not None else 0
 
