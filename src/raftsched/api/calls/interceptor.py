@@ -42,11 +42,13 @@ log = logging.getLogger("raftsched.api.interceptor")
 
 # The limit on public unary calls in flight. It bounds memory use, since each call keeps its request in memory.
 MAX_CALLS = 2_000
-# These requests may be as large as the transport allows (server.py). Their services then check the lower limit on the
-# size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
+# The first two requests may be as large as the transport allows (server.py). Their services then check the lower limit
+# on the size of the resulting log entry, `limits.BATCH_MAX_BYTES`.
 MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
+    # An apply becomes many log entries, so this is the only limit on its total size.
+    "/raftsched.v1.ApplyService/Apply": 16 << 20,
 }
 # The size limit of all other requests. It is enough for one job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20

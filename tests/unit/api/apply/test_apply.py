@@ -137,6 +137,13 @@ async def test_a_large_application_is_applied_in_batches(sdk: Client, monkeypatc
     assert [(one.outcome, one.id) for one in results] == [*(("CREATED", job) for job in range(131)), ("PRUNED", 0)]
 
 
+async def test_an_apply_takes_up_to_16_mib(sdk: Client) -> None:
+    jobs = [JobSpec("h", cron="0 2 * * *", name=f"n{number}", payload=bytes(200_000)) for number in range(90)]
+    assert [one.outcome for one in await sdk.apply(jobs[:80])] == ["CREATED"] * 80
+    with pytest.raises(InvalidField, match="at most 16777216"):
+        await sdk.apply(jobs)
+
+
 async def test_twenty_replicas_apply_at_once(sdk: Client) -> None:
     responses = await asyncio.gather(*(sdk.apply(SHOP, application="shop", prune=True) for _ in range(20)))
     assert sum(one.changed for results in responses for one in results) == 4
