@@ -31,9 +31,7 @@ def warn_about_retry_zeros(retry: object, depth: int) -> None:
     # warning points to that caller.
     while (package := _package_at(level)) == "dataclasses":
         level += 1
-    # A caller in asyncio is SyncClient's task for this call. SyncClient has already warned, in the application's
-    # thread.
-    if package not in ("raftsched", "asyncio"):
+    if package != "raftsched":
         for name in zeros:
             warnings.warn(f"{name}=0 means {_MEANING_OF_ZERO[name]}", InputWarning, stacklevel=level + 1)
 

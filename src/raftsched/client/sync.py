@@ -59,7 +59,12 @@ def _blocking_update(
     @functools.wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         warn_about_retry_zeros(kwargs.get("retry"), depth=1)
-        return self._run(method(self._client, *args, **kwargs))
+
+        async def without_second_warning() -> T:
+            # `update` does not warn when its direct caller is part of raftsched, as this function is.
+            return await method(self._client, *args, **kwargs)
+
+        return self._run(without_second_warning())
 
     return call
 
@@ -70,8 +75,8 @@ def _blocking_for_many(
     """Wraps a method that takes an iterable. The iterable is read in the caller's thread, since it may use this client.
 
     `timeout_s` is how long the whole method may normally take; the default is the client's timeout. It does not limit
-    the method. It only makes the caller give up sooner on an unresponsive event loop once that time has passed (see
-    `Call.result`).
+    the method, and matters only if the client's event loop is stuck and runs no callbacks. The caller then gets
+    DeadlineExceeded after the usual stall timeout, or after one second of the stall if `timeout_s` has passed.
     """
 
     @functools.wraps(method)

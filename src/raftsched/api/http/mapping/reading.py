@@ -42,7 +42,8 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         if key in shape.members:
             if value is not None:
                 set_path(message, shape.members[key], value, (*place, key))
-                if (warning := _ZERO_WARNINGS.get(shape.members[key][-1].full_name)) and value in (0, "0"):
+                # `set_path` has accepted the value, so for these fields it is a number or the text of one.
+                if (warning := _ZERO_WARNINGS.get(shape.members[key][-1].full_name)) and float(value) == 0:
                     warn(warning)
         elif key in known:
             inner.setdefault(known[key][0].name, {})[key] = value
