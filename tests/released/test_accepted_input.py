@@ -3,6 +3,7 @@
 The expected results are those of a real 0.2.0. The tests run against one node of the current release.
 """
 
+import asyncio
 import json
 import shlex
 import urllib.request
@@ -101,6 +102,12 @@ COMMANDS: list[tuple[str, str, str, Callable[[SyncClient, Any], object]]] = [
         lambda client, _: json.loads(client.get("a").payload) == {"//cdn.example": 1},
     ),
     (
+        "apply f.yaml",
+        "x-p: &p {//cdn.example: 2}\n" + job_file("payload: *p"),
+        "is not a YAML comment",
+        lambda client, _: json.loads(client.get("a").payload) == {"//cdn.example": 2},
+    ),
+    (
         "apply f.toml",
         '[jobs.x-ray]\nhandler = "h"\nevery = "1h"',
         "is applied under this name",
@@ -108,7 +115,7 @@ COMMANDS: list[tuple[str, str, str, Callable[[SyncClient, Any], object]]] = [
     ),
     (
         "apply f.json",
-        "{jobs: {'quoted': {handler: h, cron: '*/5 * * * *', payload: 'https://example.com'}}}",
+        "# nightly\njobs:\n  quoted: {handler: h, cron: '*/5 * * * *', payload: {glob: /var/log/*.log}}",
         "is read as YAML",
         lambda client, _: client.get("quoted").cron == "*/5 * * * *",
     ),
@@ -172,6 +179,7 @@ ZEROS = {"handler": "h", "cron_expr": "0 2 * * *", "retry": {"max_attempts": 0, 
     ("path", "body", "warned", "expected"),
     [
         ("jobs", ZEROS, ["max_attempts", "multiplier"], {"max_attempts": 3}),
+        ("jobs", ZEROS | {"retry": {"multiplier": "0.0"}}, ["multiplier"], {"max_attempts": 3}),
         # A large body is parsed in another thread.
         ("jobs", ZEROS | {"payload_text": "x" * 5_000}, ["max_attempts", "multiplier"], {"max_attempts": 3}),
         ("jobs/2?namespace=b", None, ["namespace"], {"job_id": "2"}),
@@ -207,6 +215,12 @@ async def test_the_asyncio_client_warns_about_a_zero_in_an_update(node: Running)
         with pytest.warns(InputWarning, match="multiplier=0") as caught:
             assert retry_of(await client.update("first", retry={"multiplier": 0})) == (3, 2)
     assert [one.filename for one in caught] == [__file__]
+
+
+async def test_an_update_warns_also_when_it_runs_as_a_task(node: Running) -> None:
+    async with Client([node.address]) as client:
+        with pytest.warns(InputWarning, match="max_attempts=0"):
+            await asyncio.create_task(client.update("first", retry={"max_attempts": 0}))
 
 
 @pytest.mark.filterwarnings("ignore::raftsched.client.InputWarning")

@@ -117,14 +117,12 @@ def _documents(file: Path, text: str) -> list[Document]:
     try:
         return parse(last)
     except ParseError as error:
-        # Release 0.2.0 read .json files as YAML, so existing files may use YAML's syntax, such as single quotes.
-        if last is JSON:
+        # Release 0.2.0 read .json files as YAML, so an existing file may be plain YAML under that suffix. Invalid JSON
+        # stays an error, because YAML would misread it: `[1 2]` becomes one string, and `None` becomes text.
+        if last is JSON and not json_reader.opens_with_bracket(text):
             with suppress(ParseError):
                 check_bounds(YAML.outline(text))
-                found = parse(YAML)
-                contents = [document.content for document in found]
-                is_manifest = found and all(isinstance(content, dict) for content in contents)
-                if is_manifest and not json_reader.is_misread_as_yaml(contents):
+                if (found := parse(YAML)) and all(isinstance(document.content, dict) for document in found):
                     warn(f"{file}:{error.line}: {error}; the file is read as YAML")
                     return found
         raise

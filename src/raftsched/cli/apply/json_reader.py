@@ -17,8 +17,7 @@ _COMMENTS = r"(?:(?:(?://|#)[^\n]*+|/\*(?:[^*]++|\*(?!/))*+\*?/?)\s*+)++"
 _TOKEN = re.compile(rf'(?P<string>{_STRING})(?P<key>\s*+:)?|(?P<comments>{_COMMENTS})|[][{{}}]|[^][{{}}\s,:"/#]++')
 _EXTRAS = re.compile(rf"{_STRING}|(?P<extra>{_COMMENTS}|,(?=\s*+(?:{_COMMENTS})?[]}}]))")
 _OPENING = re.compile(rf'\s*+(?:{_COMMENTS})?\{{\s*+(?:{_COMMENTS})?"')
-# YAML reads these comments and constants of other languages as unquoted text. The `//` of a URL is no comment.
-_MISREAD_BY_YAML = re.compile(r"(?<!:)//|/\*|^(?:None|NaN|-?Infinity|undefined)$")
+_OPENING_BRACKET = re.compile(rf"\s*+(?:{_COMMENTS})?[{{[]")
 _WORDS = {word: Unquoted(json.dumps(word)) for word in (True, False, None)}
 
 
@@ -26,16 +25,9 @@ def looks_like_json(text: str) -> bool:
     return _OPENING.match(text) is not None
 
 
-def is_misread_as_yaml(value: Any) -> bool:
-    """Whether a value that the YAML reader parsed from a .json file contains a comment or constant as text.
-
-    For example, YAML has no // comments, so a job that is commented out with // would be read as a real one.
-    """
-    if isinstance(value, dict):
-        return any(map(is_misread_as_yaml, (*value, *value.values())))
-    if isinstance(value, list):
-        return any(map(is_misread_as_yaml, value))
-    return isinstance(value, Unquoted) and _MISREAD_BY_YAML.search(value) is not None
+def opens_with_bracket(text: str) -> bool:
+    """Whether the text begins with { or [, after any comments. Such a text is meant as JSON, even if it is invalid."""
+    return _OPENING_BRACKET.match(text) is not None
 
 
 def outline(text: str) -> Outline:

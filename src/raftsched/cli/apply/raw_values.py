@@ -4,6 +4,7 @@ The JSON and YAML readers produce them. `value_types.py` and `file_schema.py` us
 precise error messages.
 """
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,6 +16,14 @@ class Unquoted(str):
     """
 
     __slots__ = ()
+
+
+def false_comment(key: str) -> str:
+    """Returns an error message if an unquoted YAML key begins like a comment of another language, and "" otherwise."""
+    # Glob patterns such as /* and /*.html do not match.
+    if isinstance(key, Unquoted) and re.match(r"//|;|/\*+[\s\w]", key):
+        return f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key"
+    return ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from typing import Any, cast
 import yaml
 
 from raftsched.cli.apply.outline import MAX_DEPTH, KeyPath, LimitExceeded, Outline, ParseError, path_of
-from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
+from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted, false_comment
 from raftsched.cli.parsing.input_warnings import warn
 
 # The limit on a file's values once its aliases are expanded. It is higher than the limit on the values as written
@@ -36,8 +36,6 @@ _COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
 _LINE_WITHOUT_SPACE = re.compile(rf"\n *+({_KEY_WITHOUT_SPACE})")
 _ITEM_WITHOUT_SPACE = re.compile(r"\n *+(-[^\s\d.-])")
 _FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
-# Matches a key that starts like a comment of another language. Glob patterns such as /* and /*.html do not match.
-_COMMENTED_KEY = re.compile(r"//|;|/\*+[\s\w]")
 
 
 def _events(text: str) -> Iterator[Any]:
@@ -160,7 +158,8 @@ class _Builder:
                 raise ParseError(f"the key {key[:60]!r} is already on line {lines[key]}; remove one", line)
             value = self.value(next(self.events), (*key_path, key), event)
             if key != "<<" or not isinstance(key, Unquoted):
-                own[str(key)], lines[key] = value, line
+                # A key that looks like a comment stays Unquoted, so that `value_types.resources` can recognise it.
+                own[key if false_comment(key) else str(key)], lines[key] = value, line
                 continue
             for source in value if isinstance(value, list) else [value]:
                 if not isinstance(source, dict):
@@ -177,11 +176,12 @@ class _Builder:
         self._weight -= 1
         if not isinstance(key, str):
             raise ParseError(f"a key must be text; {_QUOTES}", line)
-        if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
-            problem = f"{key[:60]!r} is not a YAML comment; begin a comment with #, or quote the key"
-            # A key such as `// nightly` is usually an attempt to comment out a job, which would then be scheduled
-            # anyway. So it is an error, except inside payloads and labels, where any key is legal.
-            if {"payload", "labels"}.isdisjoint(key_path[2:]):
+        if problem := false_comment(key):
+            # A key such as `// nightly` is usually an attempt to comment something out, so it is an error. Payloads and
+            # labels may have any key, and an "x-" template may become a payload through an alias, so these get only a
+            # warning. If an alias makes such a key the name of a job, `value_types.resources` refuses it.
+            is_template = any(str(part).startswith("x-") for part in key_path)
+            if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
                 raise ParseError(problem, line)
             warn(f"{path_of(key_path)}: {problem}")
         return cast("str", key)

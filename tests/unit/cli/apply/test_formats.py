@@ -61,18 +61,22 @@ def test_a_mistake_in_json_is_not_taken_for_yaml(text: str, message: str) -> Non
         "{'limit': None # none\n}",
         "{'n': 5// five\n}",
         "['a', NaN]",
+        "[1 2 3]",
+        r"'caf\u00e9'",
         "{'n': 5 /* five */}",
     ],
 )
-def test_a_json_file_is_not_read_as_yaml_if_a_comment_or_constant_would_become_text(payload: str) -> None:
+def test_invalid_json_is_never_read_as_yaml(payload: str) -> None:
     assert "not JSON" in refusal(
         "{'jobs': {'a': {'handler': 'h', 'every': '5m', 'payload': " + payload + "}}}", ".json"
     )
 
 
 @pytest.mark.parametrize("key", ["//old", ";old"])
-def test_a_commented_out_job_is_refused_in_a_template_too(key: str) -> None:
-    assert "is not a YAML comment" in refusal(f"x-jobs: &jobs\n  {key}: {{handler: h, every: 5m}}\njobs: *jobs\n")
+@pytest.mark.parametrize("template", ["x-jobs: &jobs JOBS", "x-t: {a: {payload: &jobs JOBS}}"])
+def test_a_commented_out_job_is_refused_through_an_alias_too(key: str, template: str) -> None:
+    jobs = f"{{{key}: {{handler: h, every: 5m}}}}"
+    assert "is not a YAML comment" in refusal(template.replace("JOBS", jobs) + "\njobs: *jobs\n")
 
 
 def test_yaml_in_braces_stays_yaml() -> None:
