@@ -147,7 +147,7 @@ def watched(view: View, now_ms: int) -> Iterator[Metric]:
     for name, text, times_ms in (
         (
             "last_success",
-            "The time of the job's last success since it was labelled. Only for jobs with the label raftsched/metrics=true.",
+            "The time of the job's last success since it got the label raftsched/metrics=true. Only for such jobs.",
             [job.last_success_ms for job in jobs],
         ),
         (

@@ -81,9 +81,9 @@ class OverdueSearch:
 
         Returns None if time alone cannot make it true, as for a job that has nothing due or running.
 
-        `known` is the result of an earlier search of this job. It is used if its execution is now too far back for this
-        search, or if retention has removed its cause. `is_open` says that `known` has raised an alert that is still
-        open.
+        `known` is the result of an earlier search of this job. It keeps the condition true when this search can no
+        longer find the run that made it true: that run may now lie beyond MAX_EXAMINED, or retention may have removed
+        its record. `is_open` says that `known` has raised an alert that is still open.
         """
         if self._job.state == rows.JOB_CANCELLED:
             return None
@@ -222,7 +222,7 @@ class OverdueSearch:
         """One OverdueSearch for each of up to MAX_ANCESTORS ancestors, found depth first so that a root is reached
         early.
 
-        If no root is among that many ancestors, the workflow's first step is added in place of one.
+        If the limit is reached before a root is found, the workflow's first step is added, to stand in for a root.
         """
         found: dict[bytes, OverdueSearch] = {}
         stack = id_columns.split_ids(self._wait.upstreams) if self._wait else []
