@@ -53,7 +53,7 @@ def test_a_log_is_whole_after_any_one_refused_write(tmp_path: Path) -> None:
         check=True,
     )
     environment = os.environ | {"LD_PRELOAD": str(library)}
-    written = subprocess.check_output([sys.executable, __file__, tmp_path], env=environment, text=True)
+    written = subprocess.check_output([sys.executable, "-m", __name__, tmp_path], env=environment, text=True)
     completed = 0
     for name, confirmed in map(str.split, written.splitlines()):
         with closing(RaftLog(tmp_path / name)) as log:

@@ -7,7 +7,7 @@ YAML with an unintended meaning, such as an unquoted # that cuts a value short.
 import re
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, cast
+from typing import Any
 
 import yaml
 
@@ -184,7 +184,7 @@ class _Builder:
             if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
                 raise ParseError(problem, line)
             warn(f"{path_of(key_path)}: {problem}")
-        return cast("str", key)
+        return key
 
     def _unquoted(self, event: Any, key_path: KeyPath, before: Any) -> Unquoted | MissingValue:
         if before is None:
