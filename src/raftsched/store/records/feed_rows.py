@@ -178,7 +178,8 @@ def _widened(narrowed: bytes) -> bytes:
 def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
     """Splits a column of job ids into runs of (first id, count), which need not be maximal.
 
-    Jobs with the same id // ADJACENT_IDS usually fire together, so such a run is checked with one comparison.
+    Neighbouring jobs usually fire together, so the column often counts up to the next multiple of ADJACENT_IDS. One
+    comparison with those ascending ids detects such a run. If it fails, each id of that slice becomes a run of its own.
     """
     at = 0
     while at < len(column):
