@@ -23,6 +23,7 @@ class RaftschedConfig(AppConfig):
         app.addresses = chosen_addresses(chosen.nodes)
         app.namespace = chosen.namespace
         app.concurrency = chosen.concurrency
+        app.send_timeout = chosen.send_timeout
         # Tests that change INSTALLED_APPS make Django call this method again.
         if not isinstance(app.sender, TransactionSender):
             app.sender = TransactionSender()

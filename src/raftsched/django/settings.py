@@ -2,7 +2,7 @@
 
 import functools
 from datetime import timedelta
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import pydantic
 from django.conf import settings as project
@@ -24,6 +24,7 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
     # connections by default.
     concurrency: pydantic.PositiveInt = 10
     modules: tuple[str, ...] = ("tasks",)
+    send_timeout: Annotated[timedelta, pydantic.Field(gt=timedelta(0))] | None = None
     outbox: bool = False
     outbox_database: str = DEFAULT_DB_ALIAS
     relay: dict[Literal["poll", "claim", "memory"], timedelta] = {}

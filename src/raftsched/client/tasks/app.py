@@ -9,19 +9,20 @@ from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
-import grpc
-
 from raftsched.client.async_client import Client
 from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
+from raftsched.client.tasks.connection import Connection
 from raftsched.client.tasks.schedules import register_schedules
-from raftsched.client.tasks.sending import Connection, Origin, Sender
+from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
 from raftsched.client.transport.tls import NO_TLS, TlsFiles
 
 if TYPE_CHECKING:
+    import grpc
+
     from raftsched.client.tasks.task import AsyncTask
 
 P = ParamSpec("P")
@@ -43,7 +44,11 @@ class TaskApp(Origin):
     """The task methods of Worker."""
 
     def __init__(
-        self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None, application: str
+        self,
+        addresses: tuple[str, ...],
+        namespace: str,
+        credentials: "grpc.ChannelCredentials | None",
+        application: str,
     ) -> None:
         super().__init__(addresses, namespace, credentials)
         self.application = application
@@ -121,12 +126,11 @@ class TaskApp(Origin):
 
         A worker does the same when it starts.
         """
-        blocking = self.client
-        return blocking._run(self._register_schedules(blocking._client))
+        return self._call(self._register_schedules)
 
     async def aregister_schedules(self) -> list[Ensured]:
         """The awaitable form of `register_schedules`."""
-        return await self.client._run_async(self._register_schedules)
+        return await self._acall(self._register_schedules)
 
     async def _register_schedules(self, client: Client) -> list[Ensured]:
         # A client that the application has assigned to `self.client` may have another namespace. The namespace is

@@ -1,40 +1,20 @@
 """Delivers the jobs of tasks to the cluster.
 
-Every send builds an `Outgoing` and passes it to a `Sender`, which decides when to deliver it. `Origin` provides the
-client for the delivery.
+Every send builds an `Outgoing` and passes it to a `Sender`, which decides when to deliver it. connection.py
+provides the client for the delivery.
 """
 
-import contextlib
-import os
-import weakref
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple, Protocol
-
-import grpc
+from collections.abc import Sequence
+from typing import Protocol
 
 from raftsched.client.async_client import Client
 from raftsched.client.errors import RaftschedError
-from raftsched.client.sync import SyncClient
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import within
+from raftsched.client.tasks.connection import Connected
+from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import JobSpec
-
-# The stack of clients installed by `tasks_use`. The last one is in effect.
-_overrides: list[SyncClient] = []
-_own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
-
-
-def _disconnect_own_clients() -> None:
-    """Closes the idle connections of the tasks' default clients before a fork.
-
-    A preforking server may have sent jobs already, and gRPC does not work in a child that was forked while a connection
-    was open.
-    """
-    for client in list(_own_clients):
-        # A client that cannot work in this process has nothing to close, and its next call reports why.
-        with contextlib.suppress(RaftschedError):
-            client._disconnect()
-
-
-os.register_at_fork(before=_disconnect_own_clients)
+from raftsched.v1 import job_pb2
 
 
 class NotSentYet(RaftschedError):
@@ -58,17 +38,22 @@ class Outgoing:
 
     def deliver(self) -> None:
         """Registers the jobs with their application's client, and sets `job_ids`."""
-        client = self.origin.client
-        self.job_ids = client._run(self._create(client._client))
+        self.job_ids = self.origin._send(self._create)
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
-        self.job_ids = await self.origin.client._run_async(self._create)
+        self.job_ids = await self.origin._asend(self._create)
 
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:
-            return [(await client.create_spec(self.specs[0], request_id=self.request_id)).id]
+            return [(await create_on_any_release(client, client._create, self._single_request(client))).job.id]
         return await client.create_many(self.specs, request_id=self.request_id)
+
+    def _single_request(self, client: Client) -> job_pb2.CreateJobRequest:
+        """Returns the request for a send of exactly one job."""
+        with within("job"):
+            job = convert.job_message(self.specs[0], client.namespace)
+        return job_pb2.CreateJobRequest(job=job, request_id=self.request_id)
 
 
 class Sender(Protocol):
@@ -89,63 +74,7 @@ class DirectSender:
         await outgoing.adeliver()
 
 
-class Connection(NamedTuple):
-    """The settings with which an application connects to its cluster."""
+class Origin(Connected):
+    """The application that a send comes from. `sender` applies to every send that names no other."""
 
-    addresses: tuple[str, ...]
-    credentials: grpc.ChannelCredentials | None
-    token: str | None
-
-
-class Origin:
-    """The base class of Worker that holds what a send needs: the connection settings, namespace, client and sender."""
-
-    def __init__(self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None) -> None:
-        self.addresses = addresses
-        self.namespace = namespace
-        self.credentials = credentials
-        self.token: str | None = None
-        self.sender: Sender = DirectSender()
-        self._given_client: SyncClient | None = None
-        # The default client, and the settings that it was created with. It is replaced when the settings change.
-        self._own_client: tuple[SyncClient, object] | None = None
-
-    @property
-    def client(self) -> SyncClient:
-        """The client that sends this application's tasks. Assign a client to override it, or None to use the default.
-
-        The default client connects on its first call and needs no closing. If it is closed anyway, a new one is
-        created.
-        """
-        if _overrides:
-            return _overrides[-1]
-        if self._given_client is not None:
-            return self._given_client
-        addresses, credentials, token = connection = self._connection()
-        own, settings = self._own_client, (connection, self.namespace)
-        if own is None or own[1] != settings or own[0]._closed:
-            # No lock is needed. If two threads race, the client that is overwritten is finalized after its last call.
-            client = SyncClient(addresses, self.namespace, credentials=credentials, token=token)
-            _own_clients.add(client)
-            own = self._own_client = client, settings
-        return own[0]
-
-    @client.setter
-    def client(self, client: SyncClient | None) -> None:
-        self._given_client = client
-
-    def _connection(self) -> Connection:
-        return Connection(tuple(self.addresses), self.credentials, self.token)
-
-
-@contextlib.contextmanager
-def tasks_use(client: SyncClient) -> Iterator[None]:
-    """Makes the tasks of all applications in this process use `client` within the `with` block.
-
-    It is meant for tests.
-    """
-    _overrides.append(client)
-    try:
-        yield
-    finally:
-        _overrides.remove(client)
+    sender: Sender = DirectSender()

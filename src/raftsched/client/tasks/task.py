@@ -166,12 +166,13 @@ class Sent(Generic[R_co]):
 
         Raises JobFailed if the job ends without a result, WaitTimeout after `timeout`, and NotSentYet like `job_id`.
         """
-        return self._task.decode_result(self._outgoing.origin.client.wait_result(self.job_id, timeout))
+        job_id, origin = self.job_id, self._outgoing.origin
+        return self._task.decode_result(origin._call(lambda client: client.wait_result(job_id, timeout)))
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:  # noqa: ASYNC109
         """The awaitable form of `result`, for any event loop."""
-        job_id, blocking = self.job_id, self._outgoing.origin.client
-        return self._task.decode_result(await blocking._run_async(lambda client: client.wait_result(job_id, timeout)))
+        job_id, origin = self.job_id, self._outgoing.origin
+        return self._task.decode_result(await origin._acall(lambda client: client.wait_result(job_id, timeout)))
 
 
 def send_calls(

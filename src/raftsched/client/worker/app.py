@@ -13,9 +13,7 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, TypeVar
-
-import grpc
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import as_span, require
@@ -26,7 +24,6 @@ from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.tls import TlsFiles, chosen_credentials
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
-from raftsched.client.worker.link import Link
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
 from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
@@ -35,6 +32,11 @@ from raftsched.client.worker.processes import imports_parents_main
 from raftsched.client.worker.signals import on_signals, surviving_sighup
 from raftsched.client.worker.tasks import cancel_remaining_tasks, run_despite_exits
 from raftsched.client.worker.threads import DaemonExecutor
+
+if TYPE_CHECKING:
+    import grpc
+
+    from raftsched.client.worker.link import Link
 
 logger = logging.getLogger(__name__)
 
@@ -107,6 +109,8 @@ class Worker(TaskApp):
         namespace: The namespace of the tasks' jobs and schedules.
         application: The application name that owns the tasks' schedules. If it is set, the schedule of a task that was
             deleted from the code is removed from the cluster.
+        send_timeout: How long a task's `send` may try to reach the cluster. The default is RAFTSCHED_SEND_TIMEOUT (in
+            seconds), or else the timeout of an assigned `client`, or else 5 seconds.
     """
 
     def __init__(
@@ -119,11 +123,12 @@ class Worker(TaskApp):
         name: str = "",
         grace: timedelta | float = timedelta(seconds=30),
         prefetch_limit: int = 4096,
-        credentials: grpc.ChannelCredentials | None = None,
+        credentials: "grpc.ChannelCredentials | None" = None,
         keep_output: bool = True,
         token: str | None = None,
         namespace: str = "default",
         application: str = "",
+        send_timeout: timedelta | float | None = None,
     ) -> None:
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
         self.queues = queues
@@ -142,6 +147,7 @@ class Worker(TaskApp):
         self._hooks = Hooks()
         self.keep_output = keep_output
         self.token = token
+        self.send_timeout = send_timeout
         self._handlers = HandlerRegistry()
         # The connection to the cluster. It is kept after `serve` returns, so that `stats` still works.
         self._link: Link | None = None
@@ -329,6 +335,9 @@ class Worker(TaskApp):
             self._loop, self._stopping = None, False
 
     async def _serve(self, signals: bool) -> None:
+        # The import is late because it loads gRPC, which a process that only sends jobs does not need.
+        from raftsched.client.worker.link import Link
+
         credentials = chosen_credentials(self.credentials)
         if self.keep_output:
             copy_prints()
@@ -385,7 +394,7 @@ class Worker(TaskApp):
         if self.queues is self._implicit_queues and queue not in self.queues:
             self.queues = self._implicit_queues = (*self.queues, queue)
 
-    async def _register_schedules_in_background(self, link: Link) -> None:
+    async def _register_schedules_in_background(self, link: "Link") -> None:
         """Registers the tasks' schedules in the background. An invalid schedule stops the worker."""
         if self._tasks or self.application:
             try:
@@ -417,7 +426,7 @@ class Worker(TaskApp):
         _check_count(self.processes or 1, "processes")
         _check_count(self.prefetch_limit, "prefetch_limit")
 
-    async def _until_stopped(self, link: Link) -> None:
+    async def _until_stopped(self, link: "Link") -> None:
         stopped = asyncio.create_task(self._stop.wait())
         try:
             await asyncio.wait((stopped, link.failed), return_when=asyncio.FIRST_COMPLETED)
@@ -426,7 +435,7 @@ class Worker(TaskApp):
         if link.failed.done():
             raise link.failed.result()
 
-    def _log_stopping(self, link: Link, signals: bool) -> None:
+    def _log_stopping(self, link: "Link", signals: bool) -> None:
         running = sorted(link.pool.running_contexts(), key=lambda context: context.started_ms)
         if not running:
             logger.info("stopping: no handler is running")
@@ -453,7 +462,7 @@ class Worker(TaskApp):
             return
 
 
-def _reload(credentials: grpc.ChannelCredentials) -> None:
+def _reload(credentials: "grpc.ChannelCredentials") -> None:
     """Reloads the TLS files. Open streams continue, because certificates are checked only during the handshake."""
     logger.info("SIGHUP: reading the TLS files again, if there are any")
     if isinstance(credentials, TlsFiles):

@@ -22,7 +22,7 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
-from raftsched.client.tasks.sending import tasks_use
+from raftsched.client.tasks.connection import tasks_use
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks import shop
 from tests.unit.client.tasks.shop import ADA, Receipt
