@@ -52,13 +52,15 @@ class Context:
     an outdated attempt.
     """
 
-    # These three are class-level defaults, so that `__init__`, which runs for every execution, need not set them.
+    # These are class-level defaults, so that `__init__`, which runs for every execution, need not set them.
 
     # Why the worker has stopped this execution; None if it has not.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
     # Internal to the worker: the attempt's output and progress, created on first use.
     notes: Notes | None = None
+    # Internal to the worker: the attempt's isolation scope and current scope in Sentry; see worker/sentry.py.
+    sentry_scopes: tuple[Any, Any] | None = None
 
     def __init__(self, block: Block, index: int, started_ms: int) -> None:
         self._block = block

@@ -13,7 +13,7 @@ import signal
 import threading
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
@@ -23,6 +23,7 @@ from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.messages.results import encode_result
 from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
+from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
 from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
@@ -95,6 +96,8 @@ class Outcome:
     began: bool = True
     # After a failure: the exception and its causes, as picklable values.
     chain: tuple[Raised, ...] = ()
+    # After a failure: the user, tags and other data that the attempt gave to Sentry.
+    sentry_data: dict[str, Any] = field(default_factory=dict)
 
 
 class _Pipe:
@@ -226,17 +229,22 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     try:
         if run.join_trace is not None:
             variables.run(run.join_trace)
-        result = encode_result(variables.run(run.function, context, context.payload))
+        result = encode_result(variables.run(_call, run.function, context))
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:
             _end_fork(error)
-        return Outcome(report_of(error), chain=chain_of(error))
+        return Outcome(report_of(error), chain=chain_of(error), sentry_data=sentry.export_data(context))
     finally:
         # Flush now, because this process is eventually ended by SIGKILL.
         flush_output()
     if pipe.in_fork:
         _end_fork(None)
     return Outcome(result=result)
+
+
+def _call(function: Callable[..., Any], context: Context) -> object:
+    with sentry.attempt_scopes(context):
+        return function(context, context.payload)
 
 
 def _end_fork(error: BaseException | None) -> NoReturn:

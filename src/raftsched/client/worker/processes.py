@@ -19,6 +19,7 @@ from typing import Any
 from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.worker import sentry
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
@@ -84,6 +85,7 @@ class HandlerProcesses:
             else:
                 child.kill()
         if outcome.report is not None:
+            sentry.import_data(context, outcome.sentry_data)
             raise TracedFailure(outcome.report, outcome.chain)
         return outcome.result
 

@@ -15,12 +15,14 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
 from raftsched.client.messages.results import encode_result
+from raftsched.client.worker import sentry
 from raftsched.client.worker.failures import FailureReporter, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import LeasedBlock, Released
@@ -83,6 +85,8 @@ class RunnerPool:
         # Set by `close`, and never cleared. A handler that is cancelled afterwards is not reported as failed.
         self._closing = False
         self._failures = FailureReporter()
+        # Whether Sentry was active when the latest block arrived. It is not checked for each execution, to save time.
+        self._has_sentry = False
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads)
         # The blocks that still have executions for a runner to take (`next < count`), oldest first.
@@ -147,6 +151,7 @@ class RunnerPool:
     def add(self, block: LeasedBlock) -> None:
         """Queues the block's executions, which start as slots become free."""
         self._accepted += block.count - len(block.dropped)
+        self._has_sentry = sentry.is_active()
         self._waiting.append(block)
         if not self._spawn_soon:
             self._spawn()
@@ -372,8 +377,11 @@ class RunnerPool:
             try:
                 if blockers:
                     self._refuse_blocker(context)
-                if tracing.spans is not None:
-                    with tracing.spans.attempt(block.single(index)):
+                if tracing.spans is not None or self._has_sentry:
+                    with (
+                        sentry.attempt_scopes(context) if self._has_sentry else nullcontext(),
+                        nullcontext() if tracing.spans is None else tracing.spans.attempt(block.single(index)),
+                    ):
                         returned: object = encode_result(await self._call(handler, context))
                 elif mode is ASYNC:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
@@ -446,7 +454,7 @@ class RunnerPool:
             return None
         index = block.next
         handler = block.handlers[block.kind_indexes[index] if block.kind_indexes else 0]
-        if handler.mode is not THREAD or tracing.spans is not None:
+        if handler.mode is not THREAD or tracing.spans is not None or self._has_sentry:
             return None
         result, done_block = b"" if returned is None else encode_result(returned), runner.block
         done_id = done_block.ids[runner.index]

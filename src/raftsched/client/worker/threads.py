@@ -20,6 +20,7 @@ from types import FrameType
 from typing import Any, ParamSpec, TypeVar, cast
 
 from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
+from raftsched.client.worker import sentry
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -181,6 +182,8 @@ class DaemonExecutor(ThreadPoolExecutor):
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
+        if sentry.is_active():
+            fn = sentry.in_current_scopes(fn)
 
         def call() -> None:
             if future.set_running_or_notify_cancel():

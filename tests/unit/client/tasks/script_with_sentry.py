@@ -12,6 +12,7 @@ from sentry_sdk.integrations.logging import LoggingIntegration
 from sentry_sdk.transport import Transport
 
 from raftsched.client import JobFailed, PermanentError, RetryPolicy, Snooze, Worker, current_context
+from raftsched.client.worker.threads import DaemonExecutor
 
 app = Worker(queues=["sentry"], processes=2, grace=0)
 TWICE = RetryPolicy(max_attempts=2, initial_backoff=0.01)
@@ -26,6 +27,15 @@ class Printing(Transport):
             print(json.dumps(event))
 
 
+def introduce() -> None:
+    """Tells Sentry the job's id in every way that an event can carry it."""
+    job = str(current_context().job_id)
+    sentry_sdk.set_user({"id": job})
+    sentry_sdk.set_tag(f"job-{job}", "isolation scope")
+    sentry_sdk.Scope.get_current_scope().set_extra(f"job-{job}", "current scope")
+    logging.getLogger("shop").warning("job-%s", job)
+
+
 def work(hangs: bool) -> None:
     if hangs:
         time.sleep(600)
@@ -37,22 +47,29 @@ def work(hangs: bool) -> None:
 
 @app.task(name="thread", retry=TWICE)
 def in_thread(hangs: bool = False) -> None:
+    introduce()
     work(hangs)
 
 
 @app.task(name="process", retry=TWICE, process=True)
 def in_process(hangs: bool = False) -> None:
+    introduce()
     work(hangs)
 
 
 @app.task(name="async", retry=TWICE)
 async def on_loop(hangs: bool = False) -> None:
+    introduce()
     await asyncio.sleep(600 if hangs else 0)
+    # The executor's threads serve all attempts.
+    tag = f"pooled-job-{current_context().job_id}"
+    await asyncio.get_running_loop().run_in_executor(None, sentry_sdk.set_tag, tag, "executor")
     work(False)
 
 
-@app.task(name="permanent")
-async def permanent() -> None:
+@app.task(name="permanent", inline=True)
+def permanent() -> None:
+    introduce()
     raise PermanentError("no use")
 
 
@@ -67,8 +84,13 @@ async def recovers() -> None:
 
 snoozed: list[bool] = []
 
+if __name__ == "__mp_main__" and "errors" in sys.argv:
+    # Sentry is active in the handlers' processes in one setup, and only imported in the other.
+    sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=[LoggingIntegration()])
+
 
 async def main() -> None:
+    asyncio.get_running_loop().set_default_executor(DaemonExecutor(0))
     serving = asyncio.create_task(app.serve())
     await (await recovers.asend()).aresult()
     tasks = (in_thread, in_process, on_loop)
@@ -95,4 +117,5 @@ if __name__ == "__main__":
     # Before release 3, sentry-sdk sent an event for each ERROR record by default.
     integrations = [LoggingIntegration(event_level=logging.ERROR)] if "errors" in sys.argv else []
     sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=integrations)
+    sentry_sdk.set_tag("service", "shop")
     asyncio.run(main())

@@ -1,6 +1,7 @@
 """Tasks in whole programs: with Sentry, across a server's forks, and under `--reload`."""
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -39,6 +40,23 @@ def summary(event: dict[str, Any]) -> tuple[str, list[str], list[str]]:
     return event["tags"]["handler"], [error["type"] for error in errors], [frame["function"] for frame in frames]
 
 
+def assert_has_only_own_data(event: dict[str, Any], *, logs_are_breadcrumbs: bool) -> None:
+    job, (handler, errors, _) = event["contexts"]["raftsched"]["job"], summary(event)
+    data = [event.get(key) for key in ("tags", "extra", "breadcrumbs")]
+    assert set(re.findall(r"job-(\d+)", str(data))) <= {job}
+    assert "handler failed" not in str(data)
+    assert event["tags"]["service"] == "shop"
+    if (handler, errors) == ("process", ["RunTimeout"]):
+        # The process was killed with its data.
+        assert "user" not in event
+        return
+    assert event["user"] == {"id": job}
+    assert (event["tags"][f"job-{job}"], event["extra"][f"job-{job}"]) == ("isolation scope", "current scope")
+    if logs_are_breadcrumbs:
+        assert [crumb["message"] for crumb in event["breadcrumbs"]["values"]].count(f"job-{job}") == 1
+    assert (f"pooled-job-{job}" in event["tags"]) == (handler == "async" and errors != ["RunTimeout"])
+
+
 @pytest.mark.parametrize("setup", ["plain", "errors"])
 def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> None:
     done = run(Path(__file__).with_name("script_with_sentry.py"), setup)
@@ -57,6 +75,8 @@ def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> Non
         ("async", ["RunTimeout"], ["on_loop", "sleep"]),
         *[("permanent", ["PermanentError"], ["permanent"])] * 25,
     ]
+    for event in events:
+        assert_has_only_own_data(event, logs_are_breadcrumbs=setup == "errors")
     assert done.stderr.count("ERROR handler failed: ValueError") == 3
     assert done.stderr.count("ERROR handler failed: run timeout") == 3
     assert "WARNING handler failed: OSError" in done.stderr
