@@ -14,12 +14,14 @@ from tests.cluster.processes import ROOT, Process
 from tests.cluster.shops import django_environment, started
 from tests.postgres import Postgres
 from tests.shop import MANAGE
+from tests.shop.roles import enforce_roles
 from tests.waiting import DEADLINE_S, until
 
 ONCE = RetryPolicy(max_attempts=1)
 DATABASE = "django_worker"
 # Ten handler threads, ten concurrent coroutines, the outbox relay and one handler process each have a connection.
 MAX_CONNECTIONS = 10 + 10 + 1 + 1
+WRONG_DATABASES = {"wrong-name": {"NAME": "misspelt"}, "wrong-user": {"USER": "misspelt"}}
 
 
 @dataclass
@@ -48,7 +50,10 @@ class Shop:
 
 @pytest.fixture(scope="module")
 def shop(postgres: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """A Django worker with the hardest settings: persistent connections, and no health checks by Django."""
+    """A Django worker with the hardest settings: persistent connections, and no health checks by Django.
+
+    Roles are enforced. The worker has a worker's token, and its relay and the other processes have an editor's.
+    """
     with postgres.connect() as connection:
         connection.execute(f"CREATE DATABASE {DATABASE}")
     cluster = Cluster(tmp_path_factory.mktemp("django") / "cluster", nodes=1, session_ttl_ms=30_000)
@@ -57,10 +62,16 @@ def shop(postgres: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         environment = django_environment(postgres, DATABASE, cluster, {"CONN_MAX_AGE": None}, OUTBOX=True)
         with postgres.connect(DATABASE) as connection:
             connection.execute("INSERT INTO shop_order (note) VALUES ('first')")
-        worker = started(cluster, "shop", [*MANAGE, "raftsched_worker", "--name", "shop"], environment)
-        until(lambda: worker.require_alive() or "shop" in cluster.worker_names(), "the worker has a session")
-        with SyncClient(list(cluster.addresses.values())) as client:
-            yield Shop(postgres, client, worker, environment)
+        tokens = enforce_roles(addresses := list(cluster.addresses.values()))
+        workers_own = {
+            "RAFTSCHED_TOKEN": tokens.worker,
+            "SHOP_EDITOR_TOKEN": tokens.editor,
+            "SHOP_MORE_DATABASES": json.dumps(WRONG_DATABASES),
+        }
+        worker = started(cluster, "shop", [*MANAGE, "raftsched_worker", "--name", "shop"], environment | workers_own)
+        with SyncClient(addresses, token=tokens.admin) as client:
+            until(lambda: worker.require_alive() or client.status().workers, "the worker has a session")
+            yield Shop(postgres, client, worker, environment | {"RAFTSCHED_TOKEN": tokens.editor})
         assert worker.terminate() == 0, worker.tail()
     finally:
         cluster.close()
@@ -126,6 +137,13 @@ def test_a_connection_that_died_between_jobs_costs_no_attempt(shop: Shop) -> Non
 def test_a_job_that_is_at_fault_still_fails(shop: Shop, statement: str) -> None:
     job = shop.client.create("query", payload={"statement": statement}, retry=ONCE)
     with pytest.raises(JobFailed, match="OperationalError"):
+        shop.client.wait_result(job, DEADLINE_S)
+
+
+@pytest.mark.parametrize("database", WRONG_DATABASES)
+def test_a_wrong_setting_is_no_outage(shop: Shop, database: str) -> None:
+    job = shop.client.create("query", payload={"statement": "SELECT 1", "database": database}, retry=ONCE)
+    with pytest.raises(JobFailed, match='"misspelt" does not exist'):
         shop.client.wait_result(job, DEADLINE_S)
 
 

@@ -11,6 +11,9 @@ INSTALLED_APPS = ["raftsched.django", "tests.shop", *(["django_tasks"] if django
 DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ("default", "archive")}
 if postgres := os.environ.get("SHOP_POSTGRES"):
     DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", **json.loads(postgres)}}
+# Further databases, each as the keys in which it differs from the default one.
+for alias, keys in json.loads(os.environ.get("SHOP_MORE_DATABASES", "{}")).items():
+    DATABASES[alias] = DATABASES["default"] | keys
 _TASKS = "django_tasks" if django.VERSION < (6, 0) else "django.tasks"
 TASKS = {
     "default": {"BACKEND": "raftsched.django.backend.RaftschedBackend", "QUEUES": ["default", "mail"]},

@@ -1,9 +1,11 @@
 """The shop's tasks: raftsched tasks, and tasks of `django.tasks`."""
 
-import django
-from django.db import connection
+import os
 
-from raftsched.client import PermanentError, RetryPolicy
+import django
+from django.db import connection, connections
+
+from raftsched.client import PermanentError, RetryPolicy, SyncClient
 from raftsched.django import app
 from tests.shop.models import Order
 
@@ -13,6 +15,10 @@ else:
     from django.tasks import task
 
 ONCE = RetryPolicy(max_attempts=1)
+
+# A worker that also relays has a second token for that.
+if editors_token := os.environ.get("SHOP_EDITOR_TOKEN"):
+    app.client = SyncClient(app.addresses, token=editors_token)
 
 
 def _work(note: str, seconds: float) -> None:
@@ -48,8 +54,8 @@ async def work_on_loop(note: str, seconds: float) -> None:
 
 
 @app.task(name="query", retry=ONCE)
-def query(statement: str) -> None:
-    with connection.cursor() as cursor:
+def query(statement: str, database: str = "default") -> None:
+    with connections[database].cursor() as cursor:
         cursor.execute(statement)
 
 

@@ -3,31 +3,63 @@
 import asyncio
 import contextlib
 import logging
+import re
 import threading
 import time
 import weakref
 from collections import deque
+from dataclasses import dataclass, field
 from types import TracebackType
+from typing import NoReturn
 
 from asgiref.sync import AsyncToSync, ThreadSensitiveContext, sync_to_async
 from django.db import Error, InterfaceError, OperationalError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 
 from raftsched.client.context import Context
 from raftsched.client.outcomes import Snooze
+from raftsched.django.transactions import simulated_commits
 
 logger = logging.getLogger(__name__)
 
 OUTAGE_SNOOZE_S = 2.0
+# Once a database has been unreachable for this long, its errors count as failures. A wrong host or port looks like an
+# outage, and must not keep jobs waiting for ever.
+MAX_OUTAGE_S = 3_600.0
 # At most this many threads of a process keep their connections between attempts, whatever CONN_MAX_AGE allows.
 MAX_PERSISTENT_THREADS = 10
 _WARNING_INTERVAL_S = 10.0
+# An outage that no attempt has met for this long is forgotten, because the database may have been up meanwhile.
+_FORGET_OUTAGE_AFTER_S = 600.0
+_MAX_SNOOZED_PER_OUTAGE = 100_000
+# How PostgreSQL and MySQL refuse a wrong database, user or password. The text is matched because libpq gives no
+# SQLSTATE for a failure to connect.
+_WRONG_SETTINGS = re.compile(
+    r"does not exist|authentication failed|no password supplied|pg_hba\.conf|not permitted to log in"
+    r"|permission denied for database|Unknown database|Access denied"
+)
+
+
+@dataclass(slots=True)
+class _Outage:
+    """A time during which this process cannot connect to a database. Times are read from the monotonic clock."""
+
+    began_s: float
+    last_seen_s: float
+    # The idempotency keys of the executions that the outage has snoozed. Their handlers are not called again while it
+    # lasts, because each call would repeat whatever the handler does before its first query.
+    snoozed: set[str] = field(default_factory=set)
+
 
 _persistent_threads: "weakref.WeakSet[threading.Thread]" = weakref.WeakSet()
 _persistent_threads_lock = threading.Lock()
-# The ids of the latest executions that were snoozed for a lost connection although their database was reachable. These
-# are not snoozed again for that reason; see `snooze_for_outage`.
-_snoozed_once: deque[int] = deque(maxlen=1_000)
+# The idempotency keys of the latest executions that were snoozed for a lost connection although their database was
+# reachable. These are not snoozed again for that reason; see `snooze_for_outage`.
+_snoozed_once: deque[str] = deque(maxlen=1_000)
+# The outages by database alias. Any attempt's thread adds one, and any new connection to the database removes it.
+_outages: dict[str, _Outage] = {}
 _next_warning_s: dict[str, float] = {}
 
 
@@ -38,15 +70,21 @@ class ConnectionMiddleware:
         self._context = context
         # Connections that are already in a transaction before the attempt belong to a test, and are left untouched.
         self._test_connections: list[BaseDatabaseWrapper] = []
+        self._test_commits = contextlib.ExitStack()
 
     def __enter__(self) -> None:
         self._test_connections = [connection for connection in _opened() if connection.in_atomic_block]
         for connection in self._attempt_connections():
-            connection.close_if_unusable_or_obsolete()
-            # With the health check, the first query replaces a connection that has died since the last attempt.
+            _close_if_obsolete(connection)
+            # With the health check, the first query replaces a connection that has died since its last use.
             connection.health_check_enabled = True
+            connection.health_check_done = False
             connection.errors_occurred = False
             connection.queries_log.clear()
+        for alias, outage in list(_outages.items()):
+            if self._context.idempotency_key in outage.snoozed and (error := _reconnect(connections[alias])):
+                _snooze_if_temporary(self._context, connections[alias], error)
+        self._test_commits.enter_context(simulated_commits())
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -74,6 +112,7 @@ class ConnectionMiddleware:
 
     def _finish(self, error: BaseException | None, *, may_keep: bool) -> None:
         try:
+            self._test_commits.close()
             snooze_for_outage(self._context, error)
         finally:
             for connection in self._attempt_connections():
@@ -89,13 +128,38 @@ def snooze_for_outage(context: Context, error: BaseException | None) -> None:
     if not isinstance(error, OperationalError | InterfaceError):
         return
     for connection in filter(_is_lost, _opened()):
-        if _is_reachable(connection):
-            if context.execution_id in _snoozed_once:
-                continue
-            _snoozed_once.append(context.execution_id)
-        reason = f"the database {connection.alias!r} is unavailable: {error}"
-        _warn_rate_limited(connection.alias, reason)
-        raise Snooze(OUTAGE_SNOOZE_S, reason) from error
+        if connect_error := _reconnect(connection):
+            _snooze_if_temporary(context, connection, connect_error)
+        elif context.idempotency_key not in _snoozed_once:
+            _snoozed_once.append(context.idempotency_key)
+            _snooze(connection, error)
+
+
+def _snooze_if_temporary(context: Context, connection: BaseDatabaseWrapper, connect_error: Exception) -> None:
+    """Raises Snooze for a failure to connect, unless the settings are wrong or the outage has lasted too long."""
+    # SQLite has no server that could come back.
+    if connection.vendor == "sqlite" or _WRONG_SETTINGS.search(str(connect_error)):
+        return
+    now_s = time.monotonic()
+    outage = _outages.setdefault(connection.alias, _Outage(now_s, now_s))
+    if now_s - outage.last_seen_s > _FORGET_OUTAGE_AFTER_S:
+        outage.began_s = now_s
+    outage.last_seen_s = now_s
+    if now_s - outage.began_s < MAX_OUTAGE_S:
+        if len(outage.snoozed) < _MAX_SNOOZED_PER_OUTAGE:
+            outage.snoozed.add(context.idempotency_key)
+        _snooze(connection, connect_error)
+
+
+def _snooze(connection: BaseDatabaseWrapper, error: BaseException) -> NoReturn:
+    reason = f"the database {connection.alias!r} is unavailable: {error}"
+    _warn_rate_limited(connection.alias, reason)
+    raise Snooze(OUTAGE_SNOOZE_S, reason) from error
+
+
+@receiver(connection_created)
+def _end_outage(connection: BaseDatabaseWrapper, **_: object) -> None:
+    _outages.pop(connection.alias, None)
 
 
 def _opened() -> list[BaseDatabaseWrapper]:
@@ -113,16 +177,17 @@ def _is_lost(connection: BaseDatabaseWrapper) -> bool:
     return connection.connection is None or not connection.is_usable()
 
 
-def _is_reachable(connection: BaseDatabaseWrapper) -> bool:
+def _reconnect(connection: BaseDatabaseWrapper) -> Exception | None:
+    """Replaces the connection with a new one. Returns the error if the database is unreachable."""
     _close(connection)
     try:
         # After a database restart, psycopg's pool is full of dead connections, which `check` discards.
         if check_pool := getattr(getattr(connection, "pool", None), "check", None):
             check_pool()
         connection.ensure_connection()
-    except Error:
-        return False
-    return connection.is_usable()
+    except Error as error:
+        return error
+    return None if connection.is_usable() else OperationalError("a new connection was closed at once")
 
 
 def _warn_rate_limited(alias: str, reason: str) -> None:
@@ -141,9 +206,20 @@ def _release(connection: BaseDatabaseWrapper, *, may_keep: bool) -> None:
         del connections[connection.alias]
     elif connection.connection is not None:
         if may_keep and connection.settings_dict["CONN_MAX_AGE"] != 0 and _may_keep():
-            connection.close_if_unusable_or_obsolete()
+            _close_if_obsolete(connection)
         else:
             _close(connection)
+
+
+def _close_if_obsolete(connection: BaseDatabaseWrapper) -> None:
+    """Closes a connection that has outlived CONN_MAX_AGE, or whose autocommit mode was changed and not restored.
+
+    Django's `close_if_unusable_or_obsolete` counts as a use of the database, which a test may have blocked.
+    """
+    is_expired = connection.close_at is not None and time.monotonic() >= connection.close_at
+    is_changed = connection.autocommit != connection.settings_dict["AUTOCOMMIT"]
+    if connection.connection is not None and (is_expired or is_changed):
+        _close(connection)
 
 
 def _close(connection: BaseDatabaseWrapper) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import bisect
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
 from typing import Any, ParamSpec, TypeVar
 
@@ -14,7 +14,7 @@ from django.utils import timezone
 from raftsched.client.messages.fields import as_span
 from raftsched.client.values import JobSpec, RetryPolicy
 from raftsched.django.application import app
-from raftsched.django.task_api import Task, TaskResult, TaskResultStatus
+from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_backends
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -79,13 +79,17 @@ def job_spec(result: TaskResult[..., Any]) -> JobSpec:
 
 
 def enqueued_result(task: Task[..., Any], payload: bytes, queue: str) -> TaskResult[..., Any]:
-    """Rebuilds the result that `enqueue` returned, from the job's payload."""
+    """Rebuilds the result that `enqueue` returned, from the job's payload.
+
+    The release that sent the job may have had other queues and backends in its setting TASKS.
+    """
     sent = json.loads(payload)
     run_after, enqueued_at = (
         project_time(sent[key] and datetime.fromisoformat(sent[key])) for key in ("run_after", "enqueued_at")
     )
-    as_sent = task.using(priority=sent["priority"], queue_name=queue, run_after=run_after, backend=sent["backend"])
-    return ready_result(as_sent, sent["id"], sent["args"], sent["kwargs"], sent["backend"], enqueued_at)
+    backend = _current_alias(sent["backend"], task)
+    as_sent = _unvalidated_copy(task, priority=sent["priority"], queue_name=queue, run_after=run_after, backend=backend)
+    return ready_result(as_sent, sent["id"], sent["args"], sent["kwargs"], backend, enqueued_at)
 
 
 def ready_result(
@@ -112,6 +116,22 @@ def project_time(time: datetime | None) -> datetime | None:
     if time is None or project.USE_TZ:
         return time
     return timezone.make_naive(time, timezone.get_default_timezone())
+
+
+def _current_alias(sent_alias: str, task: Task[..., Any]) -> str:
+    """Returns the alias of a raftsched backend, preferably the one that sent the job. A result refreshes through it."""
+    for alias in (sent_alias, task.backend, *task_backends):
+        if alias in task_backends.settings and issubclass(task_backends[alias].task_class, RaftschedTask):
+            return alias
+    return task.backend
+
+
+def _unvalidated_copy(task: Task[..., Any], **changes: object) -> Task[..., Any]:
+    """Like `task.using`, but does not check the copy against the setting TASKS."""
+    copy = object.__new__(type(task))
+    for field in fields(task):
+        object.__setattr__(copy, field.name, changes.get(field.name, getattr(task, field.name)))
+    return copy
 
 
 def _aware(time: datetime | None) -> datetime | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import sys
 import threading
 import traceback
@@ -11,6 +12,7 @@ from typing import Any
 from django.utils import timezone
 
 from raftsched.client.context import Context
+from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.outcomes import PermanentError
@@ -27,6 +29,8 @@ from raftsched.django.task_api import (
 )
 from raftsched.django.task_jobs import enqueued_result, job_setting
 from raftsched.django.task_results import fill_attempts, set_fields
+
+logger = logging.getLogger(__name__)
 
 # The tasks by handler name, which is the task's import path. A job's handler is looked up here and never imported,
 # because anyone who may create jobs could then make the worker import and run any function.
@@ -92,16 +96,29 @@ def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:
     except (ValueError, KeyError, TypeError) as error:
         raise PermanentError("this payload does not come from a task's enqueue") from error
     if context.attempt > 1:
-        fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
+        _fill_earlier_attempts(result, context)
+    # Django derives the attempt's number from the length of `worker_ids`, so an unknown worker gets an empty id.
+    earlier_workers = result.worker_ids[: context.attempt - 1]
+    earlier_workers += [""] * (context.attempt - 1 - len(earlier_workers))
     now = timezone.now()
     set_fields(
         result,
         status=TaskResultStatus.RUNNING,
         started_at=result.started_at or now,
         last_attempted_at=now,
-        worker_ids=[*result.worker_ids[: context.attempt - 1], app.name],
+        worker_ids=[*earlier_workers, app.name],
     )
     return result
+
+
+def _fill_earlier_attempts(result: TaskResult[..., Any], context: Context) -> None:
+    """Reads the earlier attempts from the cluster if it can. The task runs without them otherwise."""
+    try:
+        fill_attempts(result, app.client.get_execution(context.execution_id, linearizable=True))
+    except RaftschedError as error:
+        # The role `worker` may not read executions, so a denial is normal.
+        level = logging.DEBUG if isinstance(error, PermissionDenied) else logging.WARNING
+        logger.log(level, "the task's result lacks its earlier attempts: %s", error)
 
 
 def _as_json(returned: object) -> tuple[Any, bytes]:

@@ -5,6 +5,7 @@ import sys
 from datetime import timedelta
 
 import pytest
+from django.conf import settings
 from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 from django.utils import timezone
@@ -14,8 +15,8 @@ from raftsched.django import app, outbox
 from raftsched.django.backend import RaftschedBackend
 from raftsched.django.task_api import InvalidTask, TaskResultDoesNotExist, signals, task_backends
 from raftsched.django.task_jobs import job_name, job_priority
-from raftsched.testing import LocalCluster
 from tests.shop.models import Order
+from tests.shop.roles import ClusterWithRoles
 from tests.shop.tasks import add, count_orders, elsewhere, fail, succeed_at
 
 BACKEND = "raftsched.django.backend.RaftschedBackend"
@@ -23,7 +24,7 @@ BACKEND = "raftsched.django.backend.RaftschedBackend"
 
 class Backend(TransactionTestCase):
     def setUp(self):
-        self.cluster = self.enterContext(LocalCluster(app))
+        self.cluster = self.enterContext(ClusterWithRoles(app))
         self.cluster.raise_errors = False
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
@@ -88,7 +89,25 @@ class Backend(TransactionTestCase):
         assert mapped == sorted(mapped)
         assert set(mapped) == set(range(10))
 
+    def test_a_retry_needs_only_the_role_worker(self):
+        result = self.finished(succeed_at.enqueue(3))
+        assert (result.status, result.attempts, len(result.errors)) == ("SUCCESSFUL", 3, 2)
+        assert result.return_value["errors"] == 0
+        assert [attempts for _, status, attempts, _ in self.received if status == "RUNNING"] == [1, 2, 3]
+
+    def test_a_job_outlives_the_queue_and_the_backend_that_it_was_sent_with(self):
+        old = {"BACKEND": BACKEND, "QUEUES": ["old-queue", "mail"]}
+        calls = ((add, [7]), (elsewhere, []))
+        for todays in ({}, {"old": settings.TASKS["dummy"]}):
+            with self.settings(TASKS={**settings.TASKS, "old": old}):
+                sent = [task.using(backend="old", queue_name="old-queue").enqueue(*args) for task, args in calls]
+            with self.settings(TASKS={**settings.TASKS, **todays}):
+                results = [task_backends["default"].get_result(one.id) for one in sent]
+                assert [self.finished(result).return_value for result in results] == [7, "here"]
+                assert {(result.task.queue_name, result.backend) for result in results} == {("old-queue", "default")}
+
     def test_the_context_has_the_attempt_and_earlier_errors(self):
+        self.cluster.tasks_token = self.cluster.tokens.viewer
         sent = succeed_at.using(priority=7).enqueue(3)
         self.cluster.run_until_idle()
         sent.refresh()
