@@ -5,19 +5,22 @@ import json
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import psycopg
 import pytest
 import sqlalchemy as sql
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 
-from raftsched.client import InvalidField, JobSpec, SyncClient
+from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles
 from raftsched.outbox import Backlog
 from tests.cluster.harness import Cluster
 from tests.cluster.shops import django_environment, started
 from tests.postgres import Postgres
 from tests.shop import MANAGE, alchemy
+from tests.shop.roles import ClusterWithRoles
+from tests.unit.outbox.test_sqlalchemy import app
 from tests.waiting import eventually, until
 
 # A relay's DELETE waits while the test holds this lock. A kill then hits the relay after it has registered the jobs,
@@ -30,6 +33,25 @@ CREATE TRIGGER trap BEFORE DELETE ON raftsched_outbox EXECUTE FUNCTION wait_for_
 TRAPPED = """
 SELECT pid, application_name FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND NOT granted
 """
+
+
+@pytest.fixture
+def local() -> Iterator[ClusterWithRoles]:
+    """A cluster in this process, which enforces roles."""
+    with ClusterWithRoles(app) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Three nodes that enforce roles."""
+    with Cluster(tmp_path / "cluster", protected=True).running() as cluster:
+        yield cluster
+
+
+def admin_of(cluster: Cluster) -> SyncClient:
+    tls = TlsFiles(cluster.protection.authority)
+    return SyncClient(list(cluster.addresses.values()), credentials=tls, token=cluster.protection.admin_token)
 
 
 def value(connection: psycopg.Connection[Any], query: str) -> Any:
@@ -59,9 +81,13 @@ def test_exactly_the_committed_jobs_exist_after_kills(
         environment, url = {"RAFTSCHED_NODES": ",".join(addresses)}, postgres.url(database)
         alchemy.metadata.create_all(sql.create_engine(url, poolclass=sql.NullPool))
         write, relay = ([sys.executable, "-m", alchemy.__name__, role, url] for role in ("write", "relay"))
+    with admin_of(cluster) as client:
+        editor = client.create_token("relay", Role.EDITOR, namespace="default", queues=["default"]).token
     with postgres.connect(database) as connection:
         connection.execute(TRAP)
-        relays = {name: started(cluster, name, relay, {**environment, "PGAPPNAME": name}) for name in ("one", "two")}
+        # The writer has no token, because it never calls the cluster.
+        of_relay = environment | cluster.protection.environment(editor)
+        relays = {name: started(cluster, name, relay, {**of_relay, "PGAPPNAME": name}) for name in ("one", "two")}
         writer = started(cluster, "writer", write, environment)
 
         def wait_for_transactions(progress: float) -> None:
@@ -93,7 +119,7 @@ def test_exactly_the_committed_jobs_exist_after_kills(
         until(lambda: value(connection, f"{writers} AND backend_type = 'client backend'") == 1, "the writer has left")
         until(lambda: not value(connection, "SELECT count(*) FROM raftsched_outbox"), "the outbox is empty")
         committed = [order for (order,) in connection.execute("SELECT id FROM shop_order ORDER BY id")]
-    with SyncClient(addresses) as client:
+    with admin_of(cluster) as client:
         ordered = sorted(json.loads(job.payload)["order"] for job in client.list(page_size=1000, linearizable=True))
     assert ordered == committed
     assert len(committed) >= 0.9 * transactions - rounds
@@ -101,16 +127,16 @@ def test_exactly_the_committed_jobs_exist_after_kills(
 
 
 async def test_an_asynchronous_application_writes_and_relays(
-    shared_cluster: Cluster, postgres: Postgres, database: str
+    local: ClusterWithRoles, postgres: Postgres, database: str
 ) -> None:
     engine, outbox = create_async_engine(postgres.url(database)), alchemy.outbox
     async with engine.begin() as connection:
         await connection.run_sync(alchemy.metadata.create_all)
 
     def job(order: int) -> JobSpec:
-        return JobSpec("ship", namespace="async-outbox", payload=order, delay=3600)
+        return JobSpec("ship", payload=order, delay=3600)
 
-    with SyncClient(list(shared_cluster.addresses.values()), "async-outbox") as client:
+    with SyncClient(token=local.tokens.editor) as client:
         async with outbox.relaying(engine, client, poll=0.02) as relay, AsyncSession(engine) as session:
             await outbox.aadd(session, job(1))
             await session.rollback()
@@ -121,6 +147,11 @@ async def test_an_asynchronous_application_writes_and_relays(
             with pytest.raises(InvalidField, match="await aadd"):
                 outbox.add(session, job(4))
             await session.commit()
+            in_autocommit = async_sessionmaker(engine.execution_options(isolation_level="AUTOCOMMIT"))
+            scoped = async_scoped_session(in_autocommit, asyncio.current_task)
+            with pytest.raises(InvalidField, match="autocommit mode"):
+                await outbox.aadd(scoped, job(5))
+            await scoped.remove()
 
             async def is_empty() -> bool:
                 return await asyncio.to_thread(relay.backlog) == Backlog(0, None, 0)
@@ -130,3 +161,24 @@ async def test_an_asynchronous_application_writes_and_relays(
                 relay.backlog()
         assert [one.payload for one in client.list()] == [b"2"]
     await engine.dispose()
+
+
+def test_a_relay_leaves_a_connection_that_stays_read_only(
+    local: ClusterWithRoles, postgres: Postgres, database: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    engine = sql.create_engine(postgres.url(database))
+    alchemy.metadata.create_all(engine)
+    with engine.begin() as connection:
+        alchemy.outbox.add(connection, JobSpec("ship"))
+        # The pool's only connection now acts like one to a primary that has been demoted.
+        connection.exec_driver_sql("SET default_transaction_read_only = on")
+    with alchemy.outbox.relay(engine, app.client, poll=0.01).running():
+        until(local.jobs, "the job arrives")
+    assert "read-only transaction" in caplog.text
+    engine.dispose()
+
+
+def test_a_driver_in_autocommit_mode_is_refused(postgres: Postgres, database: str) -> None:
+    engine = sql.create_engine(postgres.url(database), connect_args={"autocommit": True}, poolclass=sql.NullPool)
+    with engine.begin() as connection, pytest.raises(InvalidField, match="autocommit mode"):
+        alchemy.outbox.add(connection, JobSpec("ship"))

@@ -1,9 +1,11 @@
 """The outbox's table. `outbox/table.py` explains the columns."""
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
-from django.db import models
+from django.core import checks
+from django.db import connections, models
 
+from raftsched.django.settings import settings
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME
 
@@ -26,3 +28,20 @@ class OutboxRow(models.Model):
     class Meta:
         db_table = TABLE_NAME
         default_permissions = ()
+
+    @classmethod
+    def check(cls, **kwargs: Any) -> list[checks.CheckMessage]:
+        """Adds the outbox's warnings to Django's system checks."""
+        return [*super().check(**kwargs), *(_sqlite_warnings(settings().outbox_database) if settings().outbox else ())]
+
+
+def _sqlite_warnings(database: str) -> list[checks.CheckMessage]:
+    """SQLite fails a deferred transaction, without waiting, if it reads and then writes while a relay writes."""
+    connection = connections[database]
+    if connection.vendor != "sqlite" or connection.is_in_memory_db():  # type: ignore[attr-defined]
+        return []
+    if str(connection.settings_dict["OPTIONS"].get("transaction_mode")).upper() in ("IMMEDIATE", "EXCLUSIVE"):
+        return []
+    text = 'The outbox relay\'s writes can make transactions on SQLite fail with "database is locked".'
+    hint = f'Add "transaction_mode": "IMMEDIATE" to DATABASES[{database!r}]["OPTIONS"].'
+    return [checks.Warning(text, hint=hint, id="raftsched.W002")]

@@ -1,8 +1,8 @@
 """The transactional outbox: an application writes jobs to a table in its own transaction, and a relay sends them on.
 
 `table.py` defines the rows. `relay.py` sends them to the cluster and retries them. It *sets aside* a row that it cannot
-send, until an operator retries or discards the row. `sqlalchemy.py` and `django/outbox.py` implement the table. See
-docs/outbox.md.
+send, until an operator retries or discards the row. `sqlalchemy.py` and `django/outbox.py` implement the table.
+`time_limits.py` deducts a row's wait from its job's delay and deadline. See docs/outbox.md.
 """
 
 from raftsched.outbox.relay import Relay

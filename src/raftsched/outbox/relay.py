@@ -7,6 +7,9 @@ request, which the cluster deduplicates by that id. Claims only avoid duplicate 
 The cluster forgets a request id after some days. A row whose first claim is older than that (`memory` in `Relay`) may
 have been sent back then, and sending it again could create a duplicate job. It is therefore *set aside*, like a row
 that the cluster rejects: it stays until an operator retries or discards it.
+
+A row that the relay's token does not allow keeps waiting, because the token may change and other relays may have
+another. Its error is stored, which puts it behind all other rows.
 """
 
 import asyncio
@@ -16,20 +19,24 @@ import threading
 import uuid
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import timedelta
-
-import grpc
+from typing import NamedTuple
 
 from raftsched.client.errors import (
+    CannotCallHere,
+    ClientClosed,
     DisksNearlyFull,
+    ForkedWhileOpen,
     InvalidField,
     JobNotFound,
     PermissionDenied,
     RaftschedError,
+    Unauthenticated,
     Unavailable,
 )
 from raftsched.client.messages.fields import as_span
 from raftsched.client.stored_jobs import create_each
 from raftsched.client.sync import SyncClient
+from raftsched.outbox import time_limits
 from raftsched.outbox.table import Backlog, Claimed, SetAside, Table, now_ms
 
 logger = logging.getLogger(__name__)
@@ -40,17 +47,23 @@ _LONGEST_PAUSE_S = 5.0
 # A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
 _LAST_ROUND_S = 2.0
 _MILLISECOND = timedelta(milliseconds=1)
-# These status codes do not mean that the job is invalid, so its row is retried.
-_RETRYABLE_CODES = (
-    grpc.StatusCode.UNAUTHENTICATED,
-    grpc.StatusCode.PERMISSION_DENIED,
-    grpc.StatusCode.INTERNAL,
-    grpc.StatusCode.UNKNOWN,
-)
+# The least time between two warnings about rows that keep waiting.
+_WARNING_INTERVAL_MS = 10_000
+# These errors concern the cluster or the relay's client. Any other row would get them too, so the relay pauses.
+_OUTAGES = (Unavailable, DisksNearlyFull, Unauthenticated, ClientClosed, ForkedWhileOpen, CannotCallHere)
+# Errors with these reasons may concern a single row, but do not mean that its job is invalid. The row keeps waiting.
+_RETRIED_REASONS = frozenset({"PERMISSION_DENIED", "INTERNAL", "UNKNOWN", "STORE_CORRUPT", "IMPOSSIBLE_STATE"})
 _IN_DOUBT = (
     "A relay took this row so long ago that the cluster may have forgotten its request id. Retry the row if its job"
     " does not exist, and discard the row if it does."
 )
+
+
+class _Round(NamedTuple):
+    """The outcome of one round. `error` is that of a row that keeps waiting, or None if there is no such row."""
+
+    registered: int
+    error: RaftschedError | None
 
 
 class Relay:
@@ -82,45 +95,63 @@ class Relay:
         self._claim_ms = _positive(claim, "claim") // _MILLISECOND
         self._memory_ms = _positive(memory, "memory") // _MILLISECOND
         self._denial: PermissionDenied | None = None
+        # The time of the latest claim that left no unclaimed row behind. Any unclaimed row was committed later.
+        self._drained_ms = 0
+        self._next_warning_ms = 0
 
     def hand_over(self) -> int:
         """Sends all rows that are due, and returns the number of jobs registered, which excludes rows that it sets
         aside.
 
-        Raises the errors of the cluster and the database.
+        Raises the errors of the cluster and the database. If the token does not allow some rows, it sends the others
+        before it raises PermissionDenied.
         """
-        handed_over = 0
-        while rows := self._claim():
-            handed_over += self._send(rows)
+        handed_over, error = 0, None
+        # Rows that keep waiting become due again when their claim expires, which may happen during this call.
+        tried: set[tuple[int, str]] = set()
+        while claimed := self._claim():
+            done = self._send(claimed)
+            handed_over += done.registered
+            if done.error is not None:
+                error, rows = done.error, {(row.id, row.request_id) for row in claimed}
+                if rows <= tried:
+                    break
+                tried |= rows
+        if error is not None:
+            raise error
         return handed_over
 
     def run(self, stop: threading.Event | None = None) -> None:
-        """Sends rows until `stop` is set. Retries with backoff while the database or the cluster fails."""
+        """Sends rows until `stop` is set. After any error it logs the error, and retries with backoff."""
         stop = stop or threading.Event()
-        transient_errors: tuple[type[Exception], ...] = (RaftschedError, *self._table.failures)
         pause_s, is_failing = 0.0, False
         try:
             while not stop.wait(pause_s):
                 try:
-                    rows = self._claim()
-                    self._send(rows)
-                except transient_errors as error:
+                    claimed = self._claim()
+                    done = self._send(claimed)
+                except Exception as error:  # noqa: BLE001 Each driver has its own errors for a failover or a restart.
                     pause_s, is_failing = min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S), True
-                    logger.warning("the outbox relay failed, retrying in %g s: %s", pause_s, error)
-                    self._table.rest()
-                else:
-                    if is_failing and rows:
-                        logger.info("the outbox relay has recovered")
-                        is_failing = False
-                    pause_s = 0.0 if len(rows) == ROUND_ROWS else self._poll_s
+                    self._warn(f"the outbox relay failed, retrying in {pause_s:g} s", error)
+                    self._rest()
+                    continue
+                if is_failing and claimed:
+                    logger.info("the outbox relay has recovered")
+                    is_failing = False
+                if done.error is not None and now_ms() >= self._next_warning_ms:
+                    self._next_warning_ms = now_ms() + _WARNING_INTERVAL_MS
+                    self._warn("rows stay in the outbox, because the cluster does not accept them", done.error)
+                # A full round suggests more rows, unless it only repeated old failures.
+                has_progress = done.registered or any(row.error is None for row in claimed)
+                pause_s = 0.0 if has_progress and len(claimed) == ROUND_ROWS else self._poll_s
         finally:
-            self._table.rest()
+            self._rest()
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Runs the relay in a thread for the duration of a `with` block."""
         stop = threading.Event()
-        thread = threading.Thread(target=self._run_with_restarts, args=(stop,), name="raftsched-relay", daemon=True)
+        thread = threading.Thread(target=self.run, args=(stop,), name="raftsched-relay", daemon=True)
         thread.start()
         try:
             yield
@@ -155,75 +186,105 @@ class Relay:
         """Deletes a row that is set aside. Raises InvalidField for any other id."""
         _require_set_aside(self._table.discard(row_id), row_id)
 
-    def _run_with_restarts(self, stop: threading.Event) -> None:
-        """Restarts the relay after any exception.
+    def _warn(self, text: str, error: Exception) -> None:
+        is_expected = isinstance(error, (RaftschedError, *self._table.failures))
+        logger.warning("%s: %s", text, error, exc_info=None if is_expected else error)
 
-        Otherwise the thread would die unnoticed while the application keeps writing jobs.
-        """
-        while not stop.is_set():
-            try:
-                self.run(stop)
-            except Exception:
-                logger.exception("the relay has failed, and starts again in %g s", _LONGEST_PAUSE_S)
-                stop.wait(_LONGEST_PAUSE_S)
+    def _rest(self) -> None:
+        try:
+            self._table.rest()
+        except Exception as error:  # noqa: BLE001 A broken connection may fail in any way.
+            self._warn("the outbox relay could not close its database connection", error)
 
     def _claim(self) -> Sequence[Claimed]:
+        """Claims the rows of one round. Their `written_ms` is the earliest time at which they can have been committed.
+
+        After a long transaction, that is much later than their insertion.
+        """
         # After a PermissionDenied, the relay claims nothing until its token may create jobs. Otherwise its claims would
         # keep the rows from other relays, whose tokens may be allowed to.
         if self._denial is not None and "CreateJob" not in self._client.who_am_i().calls:
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
-        return self._table.claim(uuid.uuid4().hex, time_ms, time_ms + self._claim_ms, ROUND_ROWS)
+        ids = [*self._table.due(time_ms, ROUND_ROWS, has_error=False)]
+        if is_drained := len(ids) < ROUND_ROWS:
+            ids += self._table.due(time_ms, ROUND_ROWS - len(ids), has_error=True)
+        rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
+        for index, row in enumerate(rows):
+            if row.first_claimed_ms == time_ms and row.error is None:
+                rows[index] = row._replace(written_ms=max(row.written_ms, self._drained_ms))
+        if is_drained:
+            self._drained_ms = time_ms
+        return rows
 
-    def _send(self, claimed: Sequence[Claimed]) -> int:
-        """Registers the jobs of claimed rows, deletes or sets aside each row, and returns the number registered.
+    def _send(self, claimed: Sequence[Claimed]) -> _Round:
+        """Registers the jobs of claimed rows, and deletes each row, sets it aside or leaves it waiting.
 
-        If a row fails with a transient error, the other rows are still processed, and the error is raised afterwards.
+        If a row fails because of an outage, the other rows are still processed, and the error is raised afterwards.
         """
-        rows, forgotten_ms = [], now_ms() - self._memory_ms
+        jobs = self._jobs_to_register(claimed)
+        errors = create_each(self._client, [(row.request_id, job) for row, job in jobs]) if jobs else []
+        outcomes = [(row, error) for (row, _), error in zip(jobs, errors, strict=True)]
+        failed = {row: error for row, error in outcomes if error is not None and not _was_registered(row, error)}
+        if registered := [row for row, _ in outcomes if row not in failed]:
+            self._table.delete(registered)
+        outage, waiting_error = None, None
+        waiting: dict[str, list[Claimed]] = {}
+        for row, error in failed.items():
+            if isinstance(error, _OUTAGES):
+                outage = error
+            elif error.reason in _RETRIED_REASONS:
+                waiting_error = error
+                waiting.setdefault(_error_text(error), []).append(row)
+            else:
+                self._set_aside(row, _error_text(error))
+        for text, rows in waiting.items():
+            self._table.record_error(rows, text)
+        if isinstance(waiting_error, PermissionDenied):
+            self._denial = waiting_error
+        if outage is not None:
+            raise outage
+        return _Round(len(registered), waiting_error)
+
+    def _jobs_to_register(self, claimed: Sequence[Claimed]) -> list[tuple[Claimed, bytes]]:
+        """Returns the rows that can still be sent, each with its job as of now. Deletes or sets aside the others."""
+        timed = {row.id for row in claimed if time_limits.has_time_limits(row.job)}
+        if timed:
+            # The client retries a request unchanged during an outage. This read waits for the outage to end instead, so
+            # that its duration is deducted too.
+            self._client.who_am_i(linearizable=True)
+        jobs, expired, time_ms = [], [], now_ms()
         for row in claimed:
-            if row.first_claimed_ms < forgotten_ms:
+            job = time_limits.after_wait(row.job, row.written_ms, time_ms) if row.id in timed else row.job
+            if job is None:
+                expired.append(row)
+            elif row.first_claimed_ms < time_ms - self._memory_ms:
                 self._set_aside(row, _IN_DOUBT)
             else:
-                rows.append(row)
-        if not rows:
-            return 0
-        errors = create_each(self._client, [(row.request_id, row.job) for row in rows])
-        registered, transient_error = [], None
-        for row, error in zip(rows, errors, strict=True):
-            if error is None or _was_registered_and_removed(error):
-                registered.append(row)
-            elif _is_permanent(error):
-                self._set_aside(row, f"{type(error).__name__}: {error}")
-            else:
-                transient_error = error
-        if registered:
-            self._table.delete(registered)
-        if isinstance(transient_error, PermissionDenied):
-            self._denial = transient_error
-        if transient_error is not None:
-            raise transient_error
-        return len(registered)
+                jobs.append((row, job))
+        if expired:
+            self._table.delete(expired)
+        for row in expired:
+            text = "row %d of the outbox, a job for %s with request id %r, is past its deadline or end, and is deleted"
+            logger.warning(text, row.id, row.handler, row.request_id)
+        return jobs
 
     def _set_aside(self, row: Claimed, error: str) -> None:
-        # PostgreSQL rejects text that contains NUL, and an error message may quote the job.
-        self._table.set_aside(row, error.replace("\0", "\\0"))
+        self._table.set_aside(row, error)
         logger.error("row %d of the outbox, a job for %s, is set aside: %s", row.id, row.handler, error)
 
 
-def _was_registered_and_removed(error: RaftschedError) -> bool:
-    """Whether the request was a repeat whose job has since been deleted.
+def _was_registered(row: Claimed, error: RaftschedError) -> bool:
+    """Whether the error means that an earlier request has created the row's job."""
+    if isinstance(error, JobNotFound):
+        # The job has been deleted since. For a missing upstream job, `field` would name the request's field.
+        return not error.field
+    return time_limits.differs_only_in_time_limits(error) and time_limits.has_time_limits(row.job)
 
-    A job that names a missing upstream job gets JobNotFound too, but that error's `field` names the request's field.
-    """
-    return isinstance(error, JobNotFound) and not error.field
 
-
-def _is_permanent(error: RaftschedError) -> bool:
-    """Whether the job itself is at fault, so that a retry would not help."""
-    if isinstance(error, InvalidField):
-        return True
-    return error.code not in (None, *_RETRYABLE_CODES) and not isinstance(error, Unavailable | DisksNearlyFull)
+def _error_text(error: RaftschedError) -> str:
+    # PostgreSQL rejects text that contains NUL, and an error message may quote the job.
+    return f"{type(error).__name__}: {error}".replace("\0", "\\0")
 
 
 def _positive(value: timedelta | float, field: str) -> timedelta:

@@ -19,6 +19,7 @@ from raftsched.client.tasks.task import TaskCall
 from raftsched.client.values import JobSpec
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox.relay import Relay
+from raftsched.outbox.sqlalchemy_checks import check_transaction
 from raftsched.outbox.table import CLAIM_LENGTH, HANDLER_LENGTH, TABLE_NAME, Claimed, SetAside, new_rows
 
 if TYPE_CHECKING:
@@ -59,14 +60,15 @@ class Outbox:
         *jobs: JobSpec | TaskCall[Any],
         request_id: str | None = None,
     ) -> None:
-        """Writes the jobs in the session's transaction. Raises InvalidField.
+        """Writes the jobs in the session's transaction.
 
-        With a `request_id`, a transaction that the application repeats creates no duplicate job.
+        With a `request_id`, a transaction that the application repeats creates no duplicate job. Raises InvalidField
+        for an invalid job, and for a session in which the job could outlive a rollback, such as one in autocommit mode.
         """
         if not isinstance(session, Session | scoped_session | sql.Connection):
             raise InvalidField("must be a Session or a Connection; for an AsyncSession, await aadd", field="session")
         if rows := self._rows(jobs, request_id):
-            session.execute(self.table.insert(), rows)
+            self._insert(session, rows)
 
     async def aadd(
         self, session: "AsyncSession | AsyncConnection", *jobs: JobSpec | TaskCall[Any], request_id: str | None = None
@@ -75,7 +77,9 @@ class Outbox:
         if isinstance(session, Session | scoped_session | sql.Connection):
             raise InvalidField("must be an AsyncSession or AsyncConnection; for a Session, call add", field="session")
         if rows := self._rows(jobs, request_id):
-            await session.execute(self.table.insert(), rows)
+            # An async_scoped_session has no `run_sync`. Calling it returns its current session.
+            current: Any = session() if callable(session) else session
+            await current.run_sync(self._insert, rows)
 
     def relay(self, engine: sql.Engine, client: SyncClient, **timing: timedelta | float) -> Relay:
         """Returns a relay for this outbox. `timing` takes the keyword arguments of Relay."""
@@ -84,7 +88,7 @@ class Outbox:
 
         def transact(work: Callable[[sql.Connection], T]) -> T:
             with engine.begin() as connection:
-                return work(connection)
+                return _in_connection(work, connection)
 
         return Relay(_Rows(self.table, transact), client, **timing)
 
@@ -103,9 +107,28 @@ class Outbox:
         async with relay.arunning():
             yield relay
 
+    def _insert(self, session: Session | scoped_session[Any] | sql.Connection, rows: list[dict[str, Any]]) -> None:
+        insert = self.table.insert()
+        check_transaction(session if isinstance(session, sql.Connection) else session.connection({"clause": insert}))
+        session.execute(insert, rows)
+
     def _rows(self, jobs: Sequence[JobSpec | TaskCall[Any]], request_id: str | None) -> list[dict[str, Any]]:
         specs = [job.spec if isinstance(job, TaskCall) else job for job in jobs]
         return new_rows(specs, self._namespace, request_id)
+
+
+def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connection) -> T:
+    """Calls `work`, and removes the connection from its pool if the database reports an error.
+
+    After a failover, a pooled connection may lead to a server that stays read-only. SQLite has no such state, and an
+    in-memory database would be lost with its connection.
+    """
+    try:
+        return work(connection)
+    except sql.exc.DBAPIError:
+        if connection.dialect.name != "sqlite":
+            connection.invalidate()
+        raise
 
 
 class _OnLoop:
@@ -122,29 +145,32 @@ class _OnLoop:
 
     async def _transact(self, work: Callable[[sql.Connection], T]) -> T:
         async with self._engine.begin() as connection:
-            return await connection.run_sync(work)
+            return await connection.run_sync(lambda blocking: _in_connection(work, blocking))
 
 
 class _Rows:
     """Implements the Table protocol of `outbox/table.py`. `transact` calls a function in a new transaction."""
 
     # asyncpg reports a refused connection as an OSError.
-    failures = (sql.exc.DBAPIError, sql.exc.TimeoutError, OSError)
+    failures = (sql.exc.SQLAlchemyError, OSError)
 
     def __init__(self, table: sql.Table, transact: Callable[[Callable[[sql.Connection], Any]], Any]) -> None:
         self._table = table
         self._columns = table.c
         self._transact = transact
 
-    def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
         row = self._columns
-        is_due = row.due_ms <= now_ms
-        ids = [found.id for found in self._read(sql.select(row.id).where(is_due).order_by(row.id).limit(limit))]
-        if not ids:
-            return []
+        due = sql.select(row.id).where(
+            row.due_ms <= now_ms, row.error.is_not(None) if has_error else row.error.is_(None)
+        )
+        return [found.id for found in self._read(due.order_by(row.due_ms if has_error else row.id).limit(limit))]
+
+    def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
+        row = self._columns
         first_ms = sql.func.coalesce(row.first_claimed_ms, now_ms)
         claim = self._table.update().values(claim=claim_id, due_ms=until_ms, first_claimed_ms=first_ms)
-        self._write(claim.where(row.id.in_(ids), is_due))
+        self._write(claim.where(row.id.in_(ids), row.due_ms <= now_ms))
         claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == claim_id)
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
 
@@ -153,6 +179,9 @@ class _Rows:
 
     def set_aside(self, row: Claimed, error: str) -> None:
         self._write(self._table.update().where(self._is_among([row])).values(due_ms=None, error=error))
+
+    def record_error(self, rows: Sequence[Claimed], error: str) -> None:
+        self._write(self._table.update().where(self._is_among(rows)).values(error=error))
 
     def count(self) -> tuple[int, int | None, int]:
         row = self._columns
@@ -166,7 +195,7 @@ class _Rows:
         return [SetAside(*found) for found in self._read(rows)]
 
     def retry(self, row_id: int) -> bool:
-        renew = self._table.update().values(due_ms=0, claim=None, first_claimed_ms=None, error=None)
+        renew = self._table.update().values(due_ms=0, claim=None, first_claimed_ms=None)
         return bool(self._write(renew.where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
 
     def discard(self, row_id: int) -> bool:

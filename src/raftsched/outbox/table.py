@@ -1,7 +1,8 @@
 """Defines the rows of an outbox table, and the operations with which a *relay* sends them to the cluster as jobs.
 
 A relay *claims* a row to keep other relays from sending it for a while. It *sets aside* a row that the cluster rejects,
-or that it cannot safely send again, until an operator retries or discards the row.
+or that it cannot safely send again, until an operator retries or discards the row. Relays of different releases may
+share a table, so the columns and the format of `job` never change their meaning.
 
 | Column | Contents |
 |---|---|
@@ -13,7 +14,7 @@ or that it cannot safely send again, until an operator retries or discards the r
 | due_ms | no relay claims the row before this time; NULL while the row is set aside |
 | claim | the random id of the latest claim |
 | first_claimed_ms | the time of the first claim; the job was not sent before it |
-| error | the reason why the row is set aside |
+| error | why the cluster did not accept the job; NULL until then. A waiting row with an error is claimed last |
 """
 
 import time
@@ -22,12 +23,16 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
 
+from raftsched.api.calls import validate
+from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import require
-from raftsched.client.stored_jobs import job_bytes
+from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.values import JobSpec
-from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
+from raftsched.model import errors as node_errors
+from raftsched.model.limits import LABELS_MAX_COUNT, NAME_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
+from raftsched.v1 import job_pb2
 
 TABLE_NAME = "raftsched_outbox"
 HANDLER_LENGTH = 200
@@ -41,7 +46,9 @@ class Claimed(NamedTuple):
     request_id: str
     handler: str
     job: bytes
+    written_ms: int
     first_claimed_ms: int
+    error: str | None
 
 
 class SetAside(NamedTuple):
@@ -70,13 +77,17 @@ class Table(Protocol):
 
     @property
     def failures(self) -> tuple[type[Exception], ...]:
-        """The exception classes that indicate a transient failure of the database."""
+        """The exception classes that report a failure of the database, which a relay logs without a traceback."""
 
-    def claim(self, claim_id: str, now_ms: int, until_ms: int, limit: int) -> Sequence[Claimed]:
-        """Claims up to `limit` of the oldest due rows until `until_ms`, and returns them.
+    def due(self, now_ms: int, limit: int, *, has_error: bool) -> Sequence[int]:
+        """Returns the ids of up to `limit` due rows.
 
-        The claim is committed on return.
+        Rows without an error come in the order of their ids. Rows with an error come in the order of `due_ms`, so that
+        they take turns.
         """
+
+    def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
+        """Claims those of the rows that are still due, and returns them. The claim is committed on return."""
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         """Deletes the rows.
@@ -88,19 +99,22 @@ class Table(Protocol):
     def set_aside(self, row: Claimed, error: str) -> None:
         """Sets the row aside with the error. It must match the request id too, like `delete`."""
 
+    def record_error(self, rows: Sequence[Claimed], error: str) -> None:
+        """Stores the error of rows that keep waiting. It must match the request ids too, like `delete`."""
+
     def count(self) -> tuple[int, int | None, int]:
         """Returns the number of waiting rows, their earliest `written_ms`, and the number of rows set aside."""
 
     def rows_set_aside(self) -> Sequence[SetAside]: ...
 
     def retry(self, row_id: int) -> bool:
-        """Resets a set-aside row so that it is sent like a new row. Returns False if there is no such row."""
+        """Makes a set-aside row due and unclaimed, and keeps its error. Returns False if there is no such row."""
 
     def discard(self, row_id: int) -> bool:
         """Deletes a set-aside row. Returns False if there is no such row."""
 
     def rest(self) -> None:
-        """Releases the thread's database connection, after a failure or when the relay stops."""
+        """Closes the thread's database connection, after a failure or when the relay stops."""
 
 
 def now_ms() -> int:
@@ -121,16 +135,30 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
 
 
 def check_payload(spec: JobSpec) -> None:
-    """Raises InvalidField for a payload that the cluster would refuse after the commit."""
-    if (size := len(convert.encode_payload(spec.payload)[0])) > PAYLOAD_MAX_BYTES:
-        raise InvalidField(f"has {size:,} bytes; at most {PAYLOAD_MAX_BYTES:,} are allowed", field="payload")
+    """Raises InvalidField for a payload, a name or a setting that the cluster would refuse after the commit."""
+    _checked_job(spec, "")
 
 
 def _new_row(spec: JobSpec, namespace: str, request_id: str) -> dict[str, Any]:
-    require(spec, JobSpec, "job")
-    job = job_bytes(spec, namespace)
-    if not 1 <= len(spec.handler or "") <= HANDLER_LENGTH:
-        raise InvalidField(f"must have 1 to {HANDLER_LENGTH} characters", field="handler")
-    check_payload(spec)
+    job = _checked_job(spec, namespace, request_id).SerializeToString()
     # A due time of 0 makes the row due at once, even if the clocks of the application and the relay differ.
     return {"request_id": request_id, "handler": spec.handler, "job": job, "written_ms": now_ms(), "due_ms": 0}
+
+
+def _checked_job(spec: JobSpec, namespace: str, request_id: str = "") -> job_pb2.Job:
+    """Builds the job, and applies the nodes' own checks to everything but its schedule. Raises InvalidField."""
+    require(spec, JobSpec, "job")
+    job = attach_rules(convert.job_message(spec, namespace), spec.payload)
+    if (size := len(job.payload)) > PAYLOAD_MAX_BYTES:
+        raise InvalidField(f"has {size:,} bytes; at most {PAYLOAD_MAX_BYTES:,} are allowed", field="payload")
+    if (count := len(job.labels)) > LABELS_MAX_COUNT:
+        raise InvalidField(f"has {count} entries; at most {LABELS_MAX_COUNT} are allowed", field="labels")
+    try:
+        profile_bytes(job_settings(job, recurring=job.HasField("cron") or job.HasField("interval")))
+        validate.check_text(job.name, NAME_MAX_LENGTH, "name")
+        validate.check_text(request_id, REQUEST_ID_MAX_LENGTH, "request_id")
+        for key, value in job.labels.items():
+            validate.check_label(key, value)
+    except node_errors.InvalidField as error:
+        raise InvalidField(error.message, field=error.field) from None
+    return job

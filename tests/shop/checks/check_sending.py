@@ -2,7 +2,6 @@
 
 import contextlib
 import io
-import uuid
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -12,14 +11,11 @@ from django.db import connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 
 from raftsched.client import InvalidField, NotSentYet
-from raftsched.client.tasks.sending import Outgoing
 from raftsched.django import app, outbox
 from raftsched.django.settings import settings
-from raftsched.outbox import Relay
-from raftsched.testing import LocalCluster
 from tests.shop.models import Order
+from tests.shop.roles import ClusterWithRoles
 from tests.shop.tasks import add, count_orders, ship, ship_later
-from tests.unit.outbox.contract import RelayContract
 
 
 @contextlib.contextmanager
@@ -33,7 +29,7 @@ class AtTheCommit(TransactionTestCase):
     databases = "__all__"
 
     def setUp(self):
-        self.cluster = self.enterContext(LocalCluster(app))
+        self.cluster = self.enterContext(ClusterWithRoles(app))
 
     def shipped(self):
         return sorted(arguments["order"] for arguments in self.cluster.sent(ship))
@@ -107,7 +103,7 @@ class ThroughTheOutbox(AtTheCommit):
 
 class Handles(TransactionTestCase):
     def test_a_job_has_its_id_after_the_commit(self):
-        cluster = self.enterContext(LocalCluster(app))
+        cluster = self.enterContext(ClusterWithRoles(app))
         with transaction.atomic():
             sent = ship.send(1)
             with pytest.raises(NotSentYet):
@@ -115,21 +111,11 @@ class Handles(TransactionTestCase):
         assert [job.id for job in cluster.jobs()] == [sent.job_id]
 
 
-@override_settings(RAFTSCHED={"OUTBOX": True})
-class DjangosTable(RelayContract, TransactionTestCase):
-    def write(self, *specs, request_id=None):
-        app.sender.send(Outgoing(specs, request_id or uuid.uuid4().hex, app))
-
-    def relay(self, **timing) -> Relay:
-        with self.settings(RAFTSCHED={"OUTBOX": True, "RELAY": timing}):
-            return outbox.relay()
-
-
 class InATestsTransaction(TestCase):
     databases = "__all__"
 
     def test_tasks_see_the_tests_rows_and_leave_its_transaction_open(self):
-        cluster = self.enterContext(LocalCluster(app))
+        cluster = self.enterContext(ClusterWithRoles(app))
         order = Order.objects.create()
         with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
             ship.send(order.id)
@@ -139,7 +125,7 @@ class InATestsTransaction(TestCase):
         assert (Order.objects.get().note, counted.return_value) == ("shipped", 1)
 
     async def test_a_coroutine_sees_the_rows_of_an_asynchronous_test(self):
-        cluster = self.enterContext(LocalCluster(app))
+        cluster = self.enterContext(ClusterWithRoles(app))
         order = await Order.objects.acreate()
         await ship_later.asend(order.id)
         await cluster.arun_until_idle()

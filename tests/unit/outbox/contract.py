@@ -1,16 +1,21 @@
-"""The tests that a relay must pass with every implementation of the table. A TestCase adds `write` and `relay`."""
+"""The tests that a relay must pass with every implementation of the table.
+
+A TestCase adds `app`, `write` and `relay`. Roles are enforced, and `relay` uses the client of `app`, which is an
+editor. The outbox's clock is frozen.
+"""
 
 import contextlib
-import time
+import itertools
 from datetime import timedelta
 from unittest import mock
 
 import pytest
 
-from raftsched.client import InvalidField, JobSpec, RetryPolicy
-from raftsched.outbox import Backlog
+from raftsched.client import InvalidField, JitterMode, JobSpec, PermissionDenied, RetryPolicy, Role, SyncClient, Worker
+from raftsched.outbox import Backlog, table
 from raftsched.outbox.relay import ROUND_ROWS
-from raftsched.testing import LocalCluster
+from tests.shop.roles import ClusterWithRoles
+from tests.waiting import until
 
 EMPTY = Backlog(0, None, 0)
 
@@ -21,14 +26,28 @@ class Killed(BaseException):
 
 def later(**span):
     """Advances the relays' clock."""
-    time_ms = round((time.time() + timedelta(**span).total_seconds()) * 1000)
+    time_ms = table.now_ms() + timedelta(**span) // timedelta(milliseconds=1)
     return mock.patch("raftsched.outbox.relay.now_ms", return_value=time_ms)
 
 
 class RelayContract:
     def setUp(self):
         super().setUp()
-        self.cluster = self.enterContext(LocalCluster())
+        self.cluster = self.enterContext(ClusterWithRoles(self.app))
+        self.enterContext(mock.patch.object(table, "now_ms", return_value=round(self.cluster.now.timestamp() * 1000)))
+        self.enterContext(later())
+
+    def relay_for_queue(self, queue):
+        token = self.cluster.client.create_token(queue, Role.EDITOR, namespace="default", queues=[queue]).token
+        with mock.patch.object(self.app, "token", token):
+            return self.relay(poll=0.01)
+
+    @contextlib.contextmanager
+    def after(self, seconds):
+        """Advances the clocks of the cluster and the relays."""
+        self.cluster.jump(seconds)
+        with later(milliseconds=round(self.cluster.now.timestamp() * 1000) - table.now_ms()):
+            yield
 
     def payloads(self):
         return sorted(job.payload for job in self.cluster.jobs())
@@ -92,7 +111,7 @@ class RelayContract:
 
     def test_rejected_rows_are_set_aside_and_block_no_others(self):
         holder = self.cluster.client.create("mail", name="taken", delay=60, payload="holder")
-        refused = [JobSpec("mail", name="taken", payload="second"), JobSpec("mail", queue="No\0Queue")]
+        refused = [JobSpec("mail", name="taken", payload="second"), JobSpec("mail", cron="no\0cron")]
         self.write(*refused, JobSpec("mail", depends_on=[999]), JobSpec("mail", payload="fine"))
         with self.assertLogs("raftsched", "ERROR") as logs:
             assert self.relay().hand_over() == 1
@@ -125,10 +144,136 @@ class RelayContract:
             with pytest.raises(InvalidField, match=f"no row {row.id} of the outbox is set aside"):
                 action(row.id)
 
+    def test_rows_that_the_token_does_not_allow_block_no_others(self):
+        self.enterContext(mock.patch("raftsched.outbox.relay.ROUND_ROWS", 2))
+        self.write(*[JobSpec("mail", queue="letters", payload="denied")] * 5, JobSpec("mail", payload="first"))
+        relay = self.relay_for_queue("default")
+        with pytest.raises(PermissionDenied):
+            relay.hand_over()
+        assert self.payloads() == [b"first"]
+        self.write(JobSpec("mail", payload="second"))
+        # All denied rows are due again. The new row is claimed nevertheless, and the denied rows take turns.
+        with later(minutes=1):
+            claimed = relay._claim()
+            assert [row.error is None for row in claimed] == [False, True]
+            assert relay._send(claimed).registered == 1
+        with later(minutes=2):
+            assert claimed[0].id not in [row.id for _ in range(2) for row in relay._claim()]
+        with later(minutes=3):
+            assert self.relay_for_queue("letters").hand_over() == 5
+        assert relay.backlog() == EMPTY
+
+    def test_hand_over_ends_although_denied_rows_are_due_again(self):
+        self.write(JobSpec("mail", queue="letters"))
+        relay, minutes = self.relay_for_queue("default"), itertools.count(table.now_ms(), 60_000)
+        with mock.patch("raftsched.outbox.relay.now_ms", side_effect=minutes), pytest.raises(PermissionDenied):
+            relay.hand_over()
+
+    def test_a_running_relay_reports_denied_rows(self):
+        self.write(JobSpec("mail", queue="letters"), JobSpec("mail", payload="allowed"))
+        with self.assertLogs("raftsched", "WARNING") as logs, self.relay_for_queue("default").running():
+            until(lambda: logs.records, "the relay warns")
+        assert "rows stay in the outbox" in logs.output[0]
+        assert self.payloads() == [b"allowed"]
+
+    def test_the_wait_in_the_table_counts_towards_delays_and_deadlines(self):
+        began, second = self.cluster.now, timedelta(seconds=1)
+        self.write(
+            JobSpec("mail", name="delayed", delay=100, start_deadline=5),
+            JobSpec("mail", name="overdue", delay=10, start_deadline=50),
+            JobSpec("mail", name="urgent", start_deadline=50, jitter=30, jitter_mode=JitterMode.AROUND),
+            JobSpec("mail", name="past", run_at=began - timedelta(days=1), start_deadline=50),
+            JobSpec("mail", name="at", run_at=began + 30 * second, start_deadline=50),
+            JobSpec("mail", name="cron", cron="* * * * *", start=100, end=1000, start_deadline=5),
+            JobSpec("mail", name="every", every=30),
+            JobSpec("mail", name="expired", start_deadline=40),
+            JobSpec("mail", name="expired-later", delay=30, start_deadline=5),
+            JobSpec("mail", name="ended", every=10, end=35),
+        )
+        with self.after(40), self.assertLogs("raftsched", "WARNING") as logs:
+            assert self.relay().hand_over() == 7
+        assert ["past its deadline" in line for line in logs.output] == [True] * 3
+        jobs = {job.name: job for job in self.cluster.jobs()}
+        cron, every = jobs.pop("cron"), jobs.pop("every")
+        assert (cron.start - began, cron.end - began, cron.start_deadline) == (100 * second, 1000 * second, 5 * second)
+        assert every.next_run_time == began + 60 * second
+        latest_starts = {name: (job.run_at + job.start_deadline - began).seconds for name, job in jobs.items()}
+        assert latest_starts == {"delayed": 105, "overdue": 60, "urgent": 50, "past": 50, "at": 80}
+        assert (jobs["delayed"].run_at, self.relay().backlog()) == (began + 100 * second, EMPTY)
+
+    def test_an_outage_that_ends_during_a_round_counts_too(self):
+        self.write(JobSpec("mail", start_deadline=5))
+        relay, who_am_i = self.relay(), SyncClient.who_am_i
+
+        def respond_late(client, **options):
+            self.enterContext(later(seconds=6))
+            return who_am_i(client, **options)
+
+        with mock.patch.object(SyncClient, "who_am_i", respond_late), self.assertLogs("raftsched", "WARNING"):
+            assert relay.hand_over() == 0
+
+    def test_a_running_relay_counts_from_the_commit_of_a_long_transaction(self):
+        relay = self.relay()
+        with self.after(60):
+            assert relay.hand_over() == 0
+            # The outbox's clock is frozen, so this row looks as if its transaction had been open for a minute.
+            self.write(JobSpec("mail", delay=30, start_deadline=5))
+            assert relay.hand_over() == 1
+        assert self.cluster.jobs()[0].run_at == self.cluster.now + timedelta(seconds=30)
+
+    def test_a_repeat_after_another_wait_makes_no_second_job(self):
+        specs = [
+            JobSpec("mail", delay=600),
+            JobSpec("mail", start_deadline=600, jitter=20),
+            JobSpec("mail", cron="0 * * * *", start=600, end=9000),
+            JobSpec("mail", every=600, end=9000),
+        ]
+        self.write(*specs, request_id="order-1")
+        with self.after(3):
+            self.die_before_deleting()
+        self.write(*specs, request_id="order-1")
+        self.write(JobSpec("mail", delay=600, payload="another job"), request_id="order-1#0")
+        with self.after(100), self.assertLogs("raftsched", "ERROR"):
+            assert self.relay().hand_over() == 8
+        assert len(self.cluster.jobs()) == 4
+        assert ["payload" in row.error for row in self.relay().set_aside()] == [True]
+
+    def test_a_delayed_task_that_the_next_release_repeats_makes_no_second_job(self):
+        def remind() -> None: ...
+
+        for run_timeout in (10, 20):
+            task = Worker().task(name="remind", run_timeout=run_timeout)(remind)
+            self.write(task.using(delay=600).prepare().spec, request_id="order-1")
+            with self.after(5):
+                assert self.relay().hand_over() == 1
+        assert (len(self.cluster.jobs()), self.relay().backlog()) == (1, EMPTY)
+
+    def test_a_retried_row_keeps_its_time(self):
+        began, relay = self.cluster.now, self.relay()
+        holder = self.cluster.client.create("mail", name="taken", delay=600)
+        self.write(JobSpec("mail", name="taken", delay=100))
+        with self.assertLogs("raftsched", "ERROR"):
+            relay.hand_over()
+        self.cluster.client.delete(holder.id)
+        with self.after(40):
+            relay.hand_over()
+            relay.retry(relay.set_aside()[0].id)
+            assert relay.hand_over() == 1
+        assert self.cluster.jobs()[0].run_at == began + timedelta(seconds=100)
+
     def test_wrong_input_fails_at_once(self):
         for field, attempt in (
             ("payload", lambda: self.write(JobSpec("mail", payload=bytes(256 * 1024 + 1)))),
             ("handler", lambda: self.write(JobSpec("m" * 201))),
+            ("handler", lambda: self.write(JobSpec("send mail"))),
+            ("queue", lambda: self.write(JobSpec("mail", queue="Mail"))),
+            ("namespace", lambda: self.write(JobSpec("mail", namespace="Shop"))),
+            ("name", lambda: self.write(JobSpec("mail", name="two\nlines"))),
+            ("labels", lambda: self.write(JobSpec("mail", labels={"Key": "value"}))),
+            ("labels", lambda: self.write(JobSpec("mail", labels={str(key): "" for key in range(33)}))),
+            ("priority", lambda: self.write(JobSpec("mail", priority=10))),
+            ("start_deadline", lambda: self.write(JobSpec("mail", start_deadline=0.5))),
+            ("request_id", lambda: self.write(JobSpec("mail"), request_id="a\0")),
             ("job", lambda: self.write("mail")),
             ("request_id", lambda: self.write(JobSpec("mail"), JobSpec("mail"), request_id="r" * 199)),
             ("poll", lambda: self.relay(poll=0)),

@@ -1,20 +1,33 @@
+import contextlib
 import socket
 import tempfile
+import threading
 import unittest
+from unittest import mock
 
 import pytest
 import sqlalchemy as sql
 from sqlalchemy.dialects import mysql
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
-from raftsched.client import AccessMode, InvalidField, JobSpec, PermissionDenied, Role, SyncClient, Unavailable, Worker
+from raftsched.client import InvalidField, JobSpec, PermissionDenied, Role, SyncClient, Unavailable, Worker
 from raftsched.outbox.sqlalchemy import Outbox
-from raftsched.testing import LocalCluster
+from tests.shop.roles import ClusterWithRoles
 from tests.unit.outbox.contract import RelayContract, later
 from tests.waiting import until
 
-app = Worker(namespace="shop")
-metadata = sql.MetaData()
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id: Mapped[int] = mapped_column(primary_key=True)
+
+
+app = Worker()
+metadata = Base.metadata
 outbox = Outbox(metadata)
 
 
@@ -24,9 +37,14 @@ def ship(order: int) -> None: ...
 
 class WithSqlite(unittest.TestCase):
     def setUp(self):
-        self.engine = sql.create_engine(f"sqlite:///{self.enterContext(tempfile.TemporaryDirectory())}/shop.db")
-        self.addCleanup(self.engine.dispose)
-        metadata.create_all(self.engine)
+        self.engine = self.new_engine()
+
+    def new_engine(self, **options):
+        directory = self.enterContext(tempfile.TemporaryDirectory())
+        engine = sql.create_engine(f"sqlite:///{directory}/shop.db", **options)
+        self.addCleanup(engine.dispose)
+        metadata.create_all(engine)
+        return engine
 
     def write(self, *specs, request_id=None):
         with self.engine.begin() as connection:
@@ -34,13 +52,17 @@ class WithSqlite(unittest.TestCase):
 
 
 class TestRelay(RelayContract, WithSqlite):
+    app = app
+
     def relay(self, **timing):
-        return outbox.relay(self.engine, self.cluster.client, **timing)
+        return outbox.relay(self.engine, app.client, **timing)
 
 
 class TestSessions(WithSqlite):
     def test_only_committed_calls_become_jobs(self):
-        cluster = self.enterContext(LocalCluster(app))
+        self.enterContext(mock.patch.object(app, "namespace", "shop"))
+        cluster = self.enterContext(ClusterWithRoles(app))
+        app.token = cluster.client.create_token("shop", Role.EDITOR, namespace="shop").token
         with Session(self.engine) as session:
             outbox.add(session, ship.prepare(1))
             session.rollback()
@@ -52,19 +74,28 @@ class TestSessions(WithSqlite):
         assert cluster.jobs()[0].namespace == "shop"
 
     def test_a_running_relay_outlasts_a_database_that_fails(self):
-        cluster = self.enterContext(LocalCluster())
+        cluster = self.enterContext(ClusterWithRoles(app))
         metadata.drop_all(self.engine)
-        with self.assertLogs("raftsched") as logs, outbox.relay(self.engine, cluster.client, poll=0.01).running():
+        with self.assertLogs("raftsched") as logs, outbox.relay(self.engine, app.client, poll=0.01).running():
             until(lambda: logs.records, "the relay complains")
             metadata.create_all(self.engine)
             self.write(JobSpec("mail"))
             until(cluster.jobs, "the job arrives")
 
+    def test_run_outlasts_an_error_that_sqlalchemy_does_not_wrap(self):
+        cluster, stop = self.enterContext(ClusterWithRoles(app)), threading.Event()
+        self.write(JobSpec("mail"))
+
+        self.engine.dispose()
+        sql.event.listen(self.engine, "do_connect", mock.Mock(side_effect=[LookupError("starting up"), None]))
+        sql.event.listen(self.engine, "before_execute", lambda _, sent, *__: sent.is_delete and stop.set())
+        with self.assertLogs("raftsched", "WARNING") as logs:
+            outbox.relay(self.engine, app.client, poll=0.01).run(stop)
+        assert (len(cluster.jobs()), logs.records[0].exc_info[0]) == (1, LookupError)
+
     def test_a_relay_with_a_workers_token_leaves_the_rows_to_others(self):
-        cluster = self.enterContext(LocalCluster())
-        tokens = [cluster.client.create_token(role.name, role).token for role in (Role.WORKER, Role.EDITOR, Role.ADMIN)]
-        cluster.client.set_access_mode(AccessMode.ENFORCE)
-        clients = [self.enterContext(SyncClient(token=token)) for token in tokens[:2]]
+        tokens = self.enterContext(ClusterWithRoles(app)).tokens
+        clients = [self.enterContext(SyncClient(token=token)) for token in (tokens.worker, tokens.editor)]
         of_worker, of_editor = (outbox.relay(self.engine, client) for client in clients)
         for _ in range(2):
             self.write(JobSpec("mail", delay=60))
@@ -85,6 +116,79 @@ class TestSessions(WithSqlite):
                 with pytest.raises(Unavailable):
                     relay.hand_over()
         assert (relay.backlog().waiting, relay.backlog().set_aside) == (1, 0)
+
+
+def count_rows(engine):
+    with engine.connect() as connection:
+        return connection.scalar(sql.select(sql.func.count()).select_from(outbox.table))
+
+
+class TestFateOfTheTransaction(WithSqlite):
+    def test_a_savepoint_after_a_write_follows_both_rollbacks(self):
+        for is_committed in (False, True):
+            session = scoped_session(sessionmaker(self.engine))
+            session.add(Order())
+            with session.begin_nested():
+                outbox.add(session, JobSpec("kept"))
+            with contextlib.suppress(KeyError), session.begin_nested():
+                outbox.add(session, JobSpec("dropped"))
+                raise KeyError
+            (session.commit if is_committed else session.rollback)()
+            assert count_rows(self.engine) == is_committed
+
+    def test_a_savepoint_whose_release_would_commit_is_refused(self):
+        with Session(self.engine) as session:
+            with session.begin_nested(), session.begin_nested(), pytest.raises(InvalidField, match="in a savepoint"):
+                outbox.add(session, JobSpec("mail"))
+            outbox.add(session, JobSpec("mail"))
+        assert count_rows(self.engine) == 0
+
+    def test_an_engine_that_sends_begin_itself_is_accepted(self):
+        engine = self.new_engine(connect_args={"isolation_level": None})
+        sql.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+        with Session(engine) as session, session.begin_nested():
+            outbox.add(session, JobSpec("rolled-back"))
+        with engine.connect() as connection:
+            outbox.add(connection, JobSpec("committed"))
+            connection.commit()
+        assert count_rows(engine) == 1
+
+    def test_autocommit_is_refused(self):
+        for engine in (
+            self.engine.execution_options(isolation_level="AUTOCOMMIT"),
+            self.new_engine(isolation_level="AUTOCOMMIT"),
+            self.new_engine(connect_args={"isolation_level": None}),
+        ):
+            for open_one in (engine.begin, sessionmaker(engine).begin):
+                with open_one() as session, pytest.raises(InvalidField, match=r"^session: is in autocommit mode"):
+                    outbox.add(session, JobSpec("mail"))
+            assert count_rows(engine) == 0
+
+    def test_a_session_that_writes_to_another_database_is_refused(self):
+        new_session = sessionmaker(self.engine, binds={Order: self.new_engine()})
+        steps = (
+            lambda session: outbox.add(session, JobSpec("mail")),
+            lambda session: session.execute(sql.insert(Order)),
+        )
+        for first, second in (steps, steps[::-1]):
+            with new_session() as session:
+                first(session)
+                with pytest.raises(InvalidField, match="to another database"):
+                    second(session)
+        with pytest.raises(InvalidField, match="to another database"), new_session.begin() as session:  # noqa: PT012
+            outbox.add(session, JobSpec("mail"))
+            session.add(Order())
+        assert count_rows(self.engine) == 0
+
+    def test_a_session_may_read_another_database_and_write_to_it_in_other_transactions(self):
+        with Session(binds={Order: self.new_engine(), outbox.table: self.engine}) as session:
+            for _ in range(2):
+                session.add(Order())
+                session.commit()
+                session.get(Order, 1)
+                outbox.add(session, JobSpec("mail"))
+                session.commit()
+        assert count_rows(self.engine) == 2
 
 
 def test_the_wrong_kind_of_session_is_refused() -> None:

@@ -9,6 +9,7 @@ import signal
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.db import connections
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.worker.logs import default_logging
@@ -20,6 +21,8 @@ class Command(BaseCommand):
     help = "Show the outbox, run a relay, or retry or discard rows that are set aside."
 
     def add_arguments(self, parser: CommandParser) -> None:
+        text = "The database with the outbox's table. The default is the setting OUTBOX_DATABASE."
+        parser.add_argument("--database", choices=tuple(connections), help=text)
         actions = parser.add_subparsers(dest="action", title="actions")
         actions.add_parser("status", help="Count the rows, and list those that are set aside. This is the default.")
         actions.add_parser("relay", help="Send the outbox's jobs to the cluster, until SIGTERM or Ctrl-C.")
@@ -27,7 +30,7 @@ class Command(BaseCommand):
             actions.add_parser(name, help=text).add_argument("rows", type=int, nargs="+", metavar="ROW")
 
     def handle(self, *_: Any, action: str | None, **options: Any) -> None:
-        chosen = relay()
+        chosen = relay(options["database"])
         if action == "relay":
             # A relay can safely stop at any point, so SIGTERM interrupts it even while it waits for an unreachable
             # cluster.

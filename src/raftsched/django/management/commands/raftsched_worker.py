@@ -1,6 +1,7 @@
 """`manage.py raftsched_worker`: runs `raftsched worker` for the project's tasks.
 
-If RAFTSCHED["OUTBOX"] is set, it also runs a relay, which sends the outbox's rows to the cluster as jobs.
+If RAFTSCHED["OUTBOX"] is set, it also runs a relay, which sends the outbox's rows to the cluster as jobs. It warns of
+rows in any other outbox table, which that relay does not serve.
 """
 
 import contextlib
@@ -15,6 +16,7 @@ from raftsched.cli.worker.command import worker
 from raftsched.django.application import app
 from raftsched.django.outbox import relay
 from raftsched.django.settings import settings
+from raftsched.django.stranded_rows import watching_for_stranded_rows
 
 # These options of `raftsched worker` configure shell and HTTP handlers, which do not apply to a Django project.
 _UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}
@@ -43,12 +45,13 @@ class Command(BaseCommand):
         if not app.has_handlers:
             raise CommandError(f"no installed app has a task in a module named {' or '.join(settings().modules)}")
         app.queues = settings().queues or app.queues
+        running = contextlib.ExitStack()
+        app.on_start(lambda: running.enter_context(watching_for_stranded_rows()))
         if settings().outbox:
             # The relay starts in the worker's start hook and not here, because it must connect to the nodes that
             # `--nodes` names, and `raftsched worker` applies that option later.
-            running = contextlib.ExitStack()
             app.on_start(lambda: running.enter_context(relay().running()))
-            app.on_stop(running.close)
+        app.on_stop(running.close)
         # `raftsched worker` would fall back on the environment variable RAFTSCHED_NODES. The app's addresses are passed
         # instead, so that the Django setting takes precedence, as it does in the project's other processes.
         options["nodes"] = options["nodes"] or app.addresses
