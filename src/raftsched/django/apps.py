@@ -1,13 +1,16 @@
 """Configures the project's Worker when Django starts, and imports the modules that define tasks."""
 
 import django
-from django.apps import AppConfig
+from django.apps import AppConfig, apps
+from django.core import checks
 from django.utils.module_loading import autodiscover_modules
 
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
+from raftsched.django.schedules import check_time_zones, derived_application
 from raftsched.django.settings import settings
+from raftsched.django.transactions import install
 
 
 class RaftschedConfig(AppConfig):
@@ -19,9 +22,16 @@ class RaftschedConfig(AppConfig):
         # The import is late because `sending` imports the outbox's model, which needs the app registry.
         from raftsched.django.sending import TransactionSender
 
+        install()
         chosen = settings()
         app.addresses = chosen_addresses(chosen.nodes)
         app.namespace = chosen.namespace
+        if chosen.application:
+            app.application, app._derived_application = chosen.application, ""
+        elif not app.application:
+            app.application = app._derived_application = derived_application()
+        app._packages = tuple(config.name for config in apps.get_app_configs())
+        app._time_zone = chosen.time_zone.key if chosen.time_zone else ""
         app.concurrency = chosen.concurrency
         app.send_timeout = chosen.send_timeout
         # Tests that change INSTALLED_APPS make Django call this method again.
@@ -29,4 +39,5 @@ class RaftschedConfig(AppConfig):
             app.sender = TransactionSender()
             app.middleware(ConnectionMiddleware)
             app.on_process_start(django.setup)
+        checks.register(check_time_zones)
         autodiscover_modules(*chosen.modules)

@@ -3,6 +3,7 @@
 import functools
 from datetime import timedelta
 from typing import Annotated, Any, Literal
+from zoneinfo import ZoneInfo
 
 import pydantic
 from django.conf import settings as project
@@ -19,6 +20,9 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
 
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
+    # The limit leaves room for the prefix that makes it the owner of the schedules.
+    application: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9._-]{1,57}$")] | None = None
+    time_zone: ZoneInfo | None = None
     queues: tuple[str, ...] = ()
     # The default is low because each running attempt may use a database connection, and PostgreSQL allows only 100
     # connections by default.

@@ -1,8 +1,10 @@
 """Tasks: functions with typed arguments that run as jobs. Start at `task.py`.
 
 * `app`: the `@app.task` decorator. `settings`: its keyword arguments.
-* `codec`: validates arguments and results, and converts them to and from JSON.
+* `codec`: validates arguments and results, and converts them to and from JSON. `json_type` checks that a value arrives
+  equal, with the help of `differences` and `layout`. Only these four files use Pydantic.
 * `body`: calls the task's function in a worker.
 * `sending`: delivers a task's jobs to the cluster.
-* `schedules`: registers the recurring jobs of tasks with `cron` or `every`.
+* `schedules`: registers the recurring jobs of tasks with `cron` or `every`. `schedule_labels`: the labels by which
+  workers of several code versions agree on them.
 """

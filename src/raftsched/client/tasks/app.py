@@ -4,7 +4,8 @@ import copy
 import inspect
 import pickle
 import reprlib
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from dataclasses import replace
 from functools import cache, partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
@@ -14,11 +15,12 @@ from raftsched.client.ensured import Ensured
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
 from raftsched.client.tasks.connection import Connection
-from raftsched.client.tasks.schedules import register_schedules
+from raftsched.client.tasks.schedules import Registrar
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
 from raftsched.client.transport.tls import NO_TLS, TlsFiles
+from raftsched.client.values import JobSpec
 
 if TYPE_CHECKING:
     import grpc
@@ -57,6 +59,13 @@ class TaskApp(Origin):
         self.tasks: Mapping[str, Task[..., Any]] = MappingProxyType(self._tasks)
         # The queue of tasks that do not name one.
         self._task_queue = "default"
+        # A framework sets these three. The first is the name that it has derived for an application that has none.
+        # Unrelated projects may get the same name, so that name alone never causes a schedule to be removed.
+        self._derived_application = ""
+        # The application's packages, including those without tasks.
+        self._packages: tuple[str, ...] = ()
+        # The time zone of a `cron` that names none. Empty means UTC.
+        self._time_zone = ""
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...
@@ -90,7 +99,7 @@ class TaskApp(Origin):
             name: The handler name in the task's jobs. Default: "module.function".
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
-            settings: See JobSpec. With `cron` or `every`, a worker registers the schedule when it starts.
+            settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered.
         """
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
@@ -124,20 +133,30 @@ class TaskApp(Origin):
     def register_schedules(self) -> list[Ensured]:
         """Creates, updates and removes recurring jobs to match the tasks' schedules.
 
-        A worker does the same when it starts.
+        Unlike a worker, it does not wait for workers that have other schedules to stop. A paused job is not removed.
         """
-        return self._call(self._register_schedules)
+        return self._call(partial(self._in_namespace, self._registrar().register))
 
     async def aregister_schedules(self) -> list[Ensured]:
         """The awaitable form of `register_schedules`."""
-        return await self._acall(self._register_schedules)
+        return await self._acall(partial(self._in_namespace, self._registrar().register))
 
-    async def _register_schedules(self, client: Client) -> list[Ensured]:
+    def _registrar(self) -> Registrar:
+        schedules = {name: self._with_time_zone(task.schedule) for name, task in self._tasks.items()}
+        is_unique = self.application not in ("", self._derived_application)
+        return Registrar(schedules, self.application, is_unique=is_unique, packages=self._packages)
+
+    def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
+        if schedule is None or schedule.cron is None or schedule.time_zone:
+            return schedule
+        return replace(schedule, time_zone=self._time_zone)
+
+    async def _in_namespace(self, calls: Callable[[Client], Awaitable[R]], client: Client) -> R:
         # A client that the application has assigned to `self.client` may have another namespace. The namespace is
         # therefore set on a shallow copy, which shares the client's connections.
         client = copy.copy(client)
         client.namespace = self.namespace
-        return await register_schedules(client, dict(self._tasks), self.application)
+        return await calls(client)
 
     def _connection(self) -> Connection:
         own = super()._connection()

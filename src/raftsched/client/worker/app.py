@@ -13,13 +13,14 @@ import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages.fields import as_span, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.schedules import register_for_worker
+from raftsched.client.tasks.schedules import keep_registered
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.tls import TlsFiles, chosen_credentials
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -108,7 +109,7 @@ class Worker(TaskApp):
             read jobs may read that text.
         namespace: The namespace of the tasks' jobs and schedules.
         application: The application name that owns the tasks' schedules. If it is set, the schedule of a task that was
-            deleted from the code is removed from the cluster.
+            deleted from the code is removed from the cluster, once no running worker has it.
         send_timeout: How long a task's `send` may try to reach the cluster. The default is RAFTSCHED_SEND_TIMEOUT (in
             seconds), or else the timeout of an assigned `client`, or else 5 seconds.
     """
@@ -153,6 +154,8 @@ class Worker(TaskApp):
         self._link: Link | None = None
         # The event loop that runs `serve`; None while the worker is not serving.
         self._loop: asyncio.AbstractEventLoop | None = None
+        # Whether `run` has called `serve`. An error then reaches the program at once, and need not be logged.
+        self._is_in_run = False
         # Set by `stop` on any thread, and cleared when `serve` returns.
         self._stopping = False
         # The first call of `stop` sets `_stop`, which starts the drain. The second sets `_stop_now`, which ends the
@@ -297,9 +300,11 @@ class Worker(TaskApp):
             # With asyncio's default executor, shutdown would wait indefinitely for a thread that a stopped handler has
             # left running.
             asyncio.get_running_loop().set_default_executor(DaemonExecutor(_THREADS_TIMEOUT_S))
+            self._is_in_run = True
             try:
                 await self.serve(signals=threading.current_thread() is threading.main_thread())
             finally:
+                self._is_in_run = False
                 await cancel_remaining_tasks(_TASKS_TIMEOUT_S)
 
         # With fork support, gRPC restarts its threads in every child that a handler forks, and they can crash the
@@ -317,10 +322,20 @@ class Worker(TaskApp):
         That protects scripts without `if __name__ == "__main__"`.
 
         Raises RaftschedError if the cluster rejects the worker, for example because a queue name is invalid. Raises
-        HandlersStuck if stuck handlers occupy every slot, so that the process must be restarted.
+        HandlersStuck if stuck handlers occupy every slot, so that the process must be restarted. Every error is
+        logged too, because a caller that serves in a background task may not await that task until it shuts down.
         """
         if imports_parents_main():
             return
+        try:
+            await self._start_and_serve(signals)
+        except Exception as error:
+            if not self._is_in_run:
+                trace = None if isinstance(error, RaftschedError) else error
+                logger.error("the worker has stopped, and runs no jobs: %s", error, exc_info=trace)
+            raise
+
+    async def _start_and_serve(self, signals: bool) -> None:
         if self._loop is not None:
             raise RuntimeError("this worker is already serving")
         self._check_for_serving()
@@ -365,6 +380,8 @@ class Worker(TaskApp):
                 taken_signals.enter_context(on_signals(self.stop, lambda: _reload(credentials)))
             link.start()
             await self._until_stopped(link)
+            # A draining worker starts no new runs, so its schedules no longer count.
+            registering.cancel()
             self._log_stopping(link, signals)
             await link.drain(self._wait_grace_period())
         finally:
@@ -395,10 +412,11 @@ class Worker(TaskApp):
             self.queues = self._implicit_queues = (*self.queues, queue)
 
     async def _register_schedules_in_background(self, link: "Link") -> None:
-        """Registers the tasks' schedules in the background. An invalid schedule stops the worker."""
-        if self._tasks or self.application:
+        """Keeps the tasks' schedules registered. An invalid schedule stops the worker."""
+        if self._tasks or self._has_schedules:
             try:
-                await register_for_worker(self.aregister_schedules, is_needed=self._has_schedules)
+                registrar = self._registrar()
+                await keep_registered(registrar, lambda: self._acall(partial(self._in_namespace, registrar.run_round)))
             except InvalidField as error:
                 if not link.failed.done():
                     link.failed.set_result(error)
@@ -406,7 +424,7 @@ class Worker(TaskApp):
     @property
     def _has_schedules(self) -> bool:
         """Whether a task has a schedule, or the worker has an `application`, which may own obsolete schedules."""
-        return bool(self.application) or any(task.schedule for task in self._tasks.values())
+        return self._registrar().is_needed
 
     def _check_for_serving(self) -> None:
         """Raises InvalidField for a bad setting or task, or for middleware that a handler process cannot import."""

@@ -1,0 +1,60 @@
+"""A project's schedules have an application and a time zone."""
+
+import contextlib
+from unittest import mock
+
+import pytest
+from django.apps import apps
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.test import SimpleTestCase, override_settings
+
+from raftsched.client import JobState, Worker
+from raftsched.django import app
+from raftsched.django.settings import settings
+from raftsched.testing import LocalCluster
+
+
+@contextlib.contextmanager
+def release(*scheduled, **keys):
+    """Configures the project with these keys of RAFTSCHED, and with further tasks that run at 03:00."""
+    other = Worker()
+    for name in scheduled:
+        other.task(name=name, cron="0 3 * * *")(lambda: None)
+    with mock.patch.dict(vars(app)), mock.patch.dict(app._tasks, other.tasks), override_settings(RAFTSCHED=keys):
+        apps.get_app_config("raftsched").ready()
+        yield
+
+
+class Schedules(SimpleTestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(LocalCluster())
+
+    def deploy(self, *scheduled, **keys):
+        with release(*scheduled, **keys):
+            app.register_schedules()
+        return {job.name: job.time_zone for job in self.cluster.jobs() if job.state is JobState.SCHEDULED}
+
+    def test_a_moved_task_leaves_no_schedule_behind(self):
+        assert app.application == "tests"
+        self.deploy("tests.shop.tasks.clean")
+        assert self.deploy("tests.shop.upkeep.clean").keys() == {"tests.shop.upkeep.clean"}
+
+    def test_only_a_chosen_name_removes_the_schedules_of_an_app_that_is_not_installed(self):
+        self.deploy("blog.tasks.clean")
+        with self.assertLogs("raftsched", "WARNING"):
+            assert self.deploy().keys() == {"blog.tasks.clean"}
+        self.deploy("blog.tasks.clean", APPLICATION="shop")
+        assert self.deploy(APPLICATION="shop") == {}
+
+    @override_settings(TIME_ZONE="Europe/Berlin")
+    def test_a_cron_counts_in_utc_with_a_warning_until_a_zone_is_chosen(self):
+        for keys, zone, warnings in (({}, "UTC", 1), ({"TIME_ZONE": "Europe/Berlin"}, "Europe/Berlin", 0)):
+            assert self.deploy("tests.shop.tasks.clean", **keys) == {"tests.shop.tasks.clean": zone}
+            with release("tests.shop.tasks.clean", **keys):
+                assert [one.id for one in checks.run_checks()].count("raftsched.W001") == warnings
+
+    def test_an_invalid_key_is_named(self):
+        for key, value in (("APPLICATION", "My Site"), ("TIME_ZONE", "Berlin"), ("TIME_ZONE", "Europe")):
+            with override_settings(RAFTSCHED={key: value}), pytest.raises(ImproperlyConfigured, match=key):
+                settings()
