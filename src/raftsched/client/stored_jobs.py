@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from raftsched.client.async_client import Client
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
+from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.sync import SyncClient
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import Job, JobSpec
@@ -19,12 +20,15 @@ from raftsched.v1 import job_pb2
 
 def job_bytes(spec: JobSpec, namespace: str) -> bytes:
     """Returns the spec as a serialized job.proto Job. `namespace` is the default namespace. Raises InvalidField."""
-    return convert.job_message(spec, namespace).SerializeToString()
+    return attach_rules(convert.job_message(spec, namespace), spec.payload).SerializeToString()
 
 
 def unregistered_job(job: bytes) -> Job:
     """Decodes the result of `job_bytes`. The returned job has no id and no state."""
-    return convert.job_value(job_pb2.Job.FromString(job))
+    message = job_pb2.Job.FromString(job)
+    # In a stored job this field has a task's rules for repeats; see messages/task_payloads.py.
+    message.ClearField("wait_reason")
+    return convert.job_value(message)
 
 
 def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:

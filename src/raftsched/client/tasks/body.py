@@ -35,6 +35,9 @@ class Body:
 
         return Codec(self.function, self.name)
 
+    def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
+        return self.codec.have_equal_arguments(payload, other)
+
     def run(self, _context: object, payload: bytes) -> bytes | None:
         codec = self.codec
         return codec.encode_result(self._call(**codec.decode_arguments(payload)))

@@ -4,15 +4,19 @@ Every send builds an `Outgoing` and passes it to a `Sender`, which decides when 
 provides the client for the delivery.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Protocol
 
 from raftsched.client.async_client import Client
-from raftsched.client.errors import RaftschedError
+from raftsched.client.errors import IdempotencyConflict, RaftschedError
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import within
+from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.fields import counted_from, within
+from raftsched.client.messages.task_payloads import attach_rules, rules_of
 from raftsched.client.tasks.connection import Connected
-from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.transport.delays import create_on_any_release, stored_job
+from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -47,13 +51,42 @@ class Outgoing:
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:
             return [(await create_on_any_release(client, client._create, self._single_request(client))).job.id]
-        return await client.create_many(self.specs, request_id=self.request_id)
+        # The batches and their request ids are those of `Client.create_many`, which earlier releases used here.
+        ids: list[int] = []
+        try:
+            for number, batch in enumerate(self._batches(client)):
+                batch.request_id = f"{self.request_id}/{number}"
+                with counted_from(len(ids)):
+                    ids += await self._create_batch(client, batch, len(ids))
+        except RaftschedError as error:
+            error.created_ids, error.request_id = tuple(ids), self.request_id
+            raise
+        return ids
+
+    def _batches(self, client: Client) -> Iterator[job_pb2.BatchCreateJobsRequest]:
+        batcher = Batcher(client.namespace)
+        yield from (full for full in map(batcher.add, self.specs) if full is not None)
+        if self.specs:
+            yield batcher.batch
+
+    async def _create_batch(self, client: Client, batch: job_pb2.BatchCreateJobsRequest, first: int) -> Sequence[int]:
+        """Registers the jobs of the specs from the position `first` on, and returns their ids."""
+        call = partial(client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
+        send = partial(create_on_any_release, client, call)
+        try:
+            return (await send(batch)).job_ids
+        except IdempotencyConflict as conflict:
+            rules = [rules_of(spec.payload) for spec in self.specs[first : first + len(batch.jobs)]]
+            first_id = await first_id_of_repeat(partial(stored_job, client), send, batch, rules, conflict)
+            if first_id is None:
+                raise
+            return range(first_id, first_id + len(batch.jobs))
 
     def _single_request(self, client: Client) -> job_pb2.CreateJobRequest:
         """Returns the request for a send of exactly one job."""
         with within("job"):
             job = convert.job_message(self.specs[0], client.namespace)
-        return job_pb2.CreateJobRequest(job=job, request_id=self.request_id)
+        return job_pb2.CreateJobRequest(job=attach_rules(job, self.specs[0].payload), request_id=self.request_id)
 
 
 class Sender(Protocol):

@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
-from raftsched.client.errors import InvalidField
+from raftsched.client.async_client import Client
+from raftsched.client.errors import InvalidField, JobNotFound
 from raftsched.client.messages import convert
+from raftsched.client.messages.task_payloads import comparers
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import SendSettings, SharedSettings, TaskSettings, require_known
-from raftsched.client.values import JobSpec
+from raftsched.client.values import Job, JobSpec
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -31,10 +33,13 @@ class Task(Generic[P, R_co]):
         self._origin = origin
         self._body = body
         self._settings = {name: value for name, value in settings.items() if name in SharedSettings.__optional_keys__}
+        # The names of the settings that `using` has given; see RepeatRules.
+        self._own_settings: tuple[str, ...] = ()
         self._request_id: str | None = None
         self._sender: Sender | None = None
         # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
+        comparers[self.name] = body
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -56,6 +61,9 @@ class Task(Generic[P, R_co]):
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "TaskCall[R_co]":
         """Checks and encodes a call for `Worker.send_many` or a workflow, and sends nothing. Raises InvalidField."""
         payload = self._body.codec.encode_arguments(args, kwargs)
+        if self._own_settings:
+            payload.rules = payload.rules._replace(own_settings=self._own_settings)
+        comparers[self.name] = self._body
         namespace = self._origin.namespace
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **self._settings)
         return TaskCall(self, spec)
@@ -73,7 +81,8 @@ class Task(Generic[P, R_co]):
         Raises InvalidField for an invalid setting.
 
         Args:
-            request_id: Makes a send safe to repeat: the same id with the same arguments returns the same job.
+            request_id: Makes a send safe to repeat: the same id with equal arguments returns the same job, even if the
+                task's own settings have changed. Settings that are given here must be the same.
             job_name: A name that is unique among the namespace's unfinished jobs.
             sender: Overrides the application's sender.
             settings: See JobSpec. Labels are merged with the task's own labels.
@@ -85,6 +94,8 @@ class Task(Generic[P, R_co]):
         convert.job_message(JobSpec(self.name, **other._settings), "")
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
+        labels = (f"labels.{key}" for key in given.get("labels") or ())
+        other._own_settings = tuple(sorted({*self._own_settings, *given, *labels}))
         if request_id is not None:
             other._request_id = convert.request_id(request_id)
         if sender is not None:
@@ -99,7 +110,10 @@ class Task(Generic[P, R_co]):
         _ = self._body.codec
 
     def sent(self, job_id: int) -> "Sent[R_co]":
-        """Returns the handle of a job that was sent earlier, possibly by another process."""
+        """Returns the handle of a job that was sent earlier, possibly by another process.
+
+        It makes no call. The handle's `result` raises JobNotFound if the job does not belong to this task.
+        """
         outgoing = Outgoing((), "", self._origin)
         outgoing.job_ids = [job_id]
         return Sent(self, outgoing, 0)
@@ -164,15 +178,35 @@ class Sent(Generic[R_co]):
     def result(self, timeout: float | timedelta | None = None) -> R_co:
         """Waits through all retries for the function's return value. `timeout` is in seconds, and None means no limit.
 
-        Raises JobFailed if the job ends without a result, WaitTimeout after `timeout`, and NotSentYet like `job_id`.
+        Raises JobFailed if the job ends without a result, WaitTimeout after `timeout`, JobNotFound if the task has no
+        such job, and NotSentYet like `job_id`.
         """
-        job_id, origin = self.job_id, self._outgoing.origin
-        return self._task.decode_result(origin._call(lambda client: client.wait_result(job_id, timeout)))
+        return self._task.decode_result(self._outgoing.origin._call(self._waiting(timeout)))
 
     async def aresult(self, timeout: float | timedelta | None = None) -> R_co:  # noqa: ASYNC109
         """The awaitable form of `result`, for any event loop."""
-        job_id, origin = self.job_id, self._outgoing.origin
-        return self._task.decode_result(await origin._acall(lambda client: client.wait_result(job_id, timeout)))
+        return self._task.decode_result(await self._outgoing.origin._acall(self._waiting(timeout)))
+
+    def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
+        job_id, handler = self.job_id, self._task.name
+        return lambda client: Client.wait_result(cast("Client", _OneTasksClient(client, handler)), job_id, timeout)
+
+
+class _OneTasksClient:
+    """A client that finds only the jobs of one handler. A job's id may come from a URL, and be any other job's."""
+
+    def __init__(self, client: Client, handler: str) -> None:
+        self._client = client
+        self._handler = handler
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._client, name)
+
+    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
+        job = await self._client.get(job_id, linearizable=linearizable)
+        if job.handler != self._handler:
+            raise JobNotFound(f"The task {self._handler} has no job {job_id}.", metadata={"job_id": str(job_id)})
+        return job
 
 
 def send_calls(

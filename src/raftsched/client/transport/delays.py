@@ -11,12 +11,15 @@ import copy
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import TypeVar, cast
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import set_time, span_value, time_value
+from raftsched.client.messages.task_payloads import attached_rules, has_rules
+from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.transport.stubs import Response
 from raftsched.v1 import job_pb2, workflow_pb2
 
@@ -33,7 +36,27 @@ WithJobs = TypeVar("WithJobs", bound=_WithJobs)
 async def create_on_any_release(
     client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
 ) -> Response:
-    """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times."""
+    """Sends a request that creates a job, a batch or a workflow. If the node rejects delays, retries with times.
+
+    If the request has one task's job, a conflict of its request id is decided by `repeats.py`.
+    """
+    if not (isinstance(request, job_pb2.CreateJobRequest) and has_rules(request.job)):
+        return await _create_with_any_delays(client, send, request)
+    # Nodes have no use for the rules, and release 0.1.0 does not know their field.
+    bare = job_pb2.CreateJobRequest(job=request.job, request_id=request.request_id)
+    bare.job.ClearField("wait_reason")
+    try:
+        return await _create_with_any_delays(client, send, cast("Create", bare))
+    except IdempotencyConflict as conflict:
+        read, again = partial(stored_job, client), partial(_create_with_any_delays, client, send)
+        if (job_id := await first_id_of_repeat(read, again, bare, [attached_rules(request.job)], conflict)) is None:
+            raise
+    return cast("Response", job_pb2.CreateJobResponse(job=await read(job_id), existed=True))
+
+
+async def _create_with_any_delays(
+    client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
+) -> Response:
     began_s = time.monotonic()
     try:
         return await send(request)

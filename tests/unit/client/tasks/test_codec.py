@@ -5,7 +5,7 @@ import json
 import math
 import subprocess
 import sys
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -15,7 +15,8 @@ from uuid import UUID
 import pytest
 from pydantic import BaseModel, Field, SecretStr, computed_field
 
-from raftsched.client import Context, InvalidField, PlainFailure, Retention, RetryPolicy, Task, Worker
+from raftsched.client import Context, InvalidField, PlainFailure, Retention, RetryPolicy, Worker
+from tests.unit.client.tasks.echo import Cat, Picture, echo_of, run
 from tests.unit.client.tasks.shop import ADA, Receipt, Signup, in_thread
 
 
@@ -30,27 +31,6 @@ class Order(BaseModel, extra="forbid"):
     @computed_field
     def label(self) -> str:
         return f"#{self.order_id}"
-
-
-@dataclass
-class Picture:
-    content: bytes
-    size_bytes: int = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.size_bytes = len(self.content)
-
-
-def echo_of(annotation: Any) -> Task[..., Any]:
-    def echo(value: Any) -> Any:
-        return value
-
-    echo.__annotations__ = {"value": annotation, "return": annotation}
-    return Worker().task(echo)
-
-
-def run(task: Task[..., Any], payload: bytes) -> Any:
-    return task.decode_result(task._body.run(None, payload) or b"")
 
 
 @pytest.mark.parametrize(
@@ -188,11 +168,6 @@ def test_policies_accept_seconds() -> None:
 def test_defining_tasks_does_not_import_pydantic() -> None:
     program = "import sys, tests.unit.client.tasks.shop; sys.exit('pydantic' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)
-
-
-@dataclass
-class Cat:
-    name: str
 
 
 @dataclass

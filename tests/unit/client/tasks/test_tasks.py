@@ -72,7 +72,7 @@ async def test_a_task_runs_in_a_thread_a_process_or_on_the_loop(address: str, mo
                 assert [execution.attempt for execution in shop.app.client.executions(old.job_id)] == [1]
             another = await shop.send_another.send().aresult(2 * DEADLINE_S)
             assert (await shop.in_thread.sent(another).aresult(DEADLINE_S)).job_id == another
-    assert shop.in_thread.sent(sent.job_id).result(0).age == 185, "a closed client is replaced"
+    assert shop.on_loop.sent(sent.job_id).result(0).age == 185, "a closed client is replaced"
     shop.app.client.close()
 
 

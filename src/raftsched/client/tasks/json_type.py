@@ -1,0 +1,239 @@
+"""Encodes values of one type as JSON, so that each either decodes to an equal value or is refused.
+
+The check does not depend on the type. It decodes the JSON as the receiver will, and compares the copy with the value.
+Two differences are accepted with a warning, because the annotation asks for them:
+
+* Where the annotation allows any value, a value arrives as plain JSON: a date as a string, and a tuple as a list.
+* An instance of a subclass arrives as an instance of the annotated class.
+"""
+
+import logging
+import math
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from typing import Any
+
+from pydantic import TypeAdapter, ValidationError
+from pydantic_core import PydanticSerializationError, from_json, to_json, to_jsonable_python
+
+from raftsched.client.messages.task_payloads import EVERY_ITEM, Path, with_sorted_sets
+from raftsched.client.tasks.differences import (
+    PLAIN_TYPES,
+    Difference,
+    Kind,
+    compares_every_field,
+    differences,
+    parts,
+    set_paths,
+)
+from raftsched.client.tasks.layout import Layout
+
+logger = logging.getLogger(__name__)
+
+# Pydantic writes this in place of a SecretStr.
+_MASK = b'"**********"'
+# The schema nodes of types that can contain a set. A custom validator may return one.
+_SET_KINDS = ("set", "frozenset", "any", "generator", "function-after", "function-wrap", "function-plain")
+
+
+class ValueChanged(Exception):
+    """A value would not arrive as it was sent. `path` leads to the part that would change."""
+
+    def __init__(self, message: str, path: Path = ()) -> None:
+        super().__init__(message)
+        self.path = path
+
+
+class JsonType:
+    """The encoder and decoder of one type. `subject` names its values in warnings.
+
+    The methods that encode raise ValueChanged, UnicodeError, and Pydantic's errors of validation and serialization.
+    """
+
+    def __init__(self, adapter: TypeAdapter[Any], subject: str) -> None:
+        self._subject = subject
+        self._layout = layout = Layout(adapter.core_schema)
+        # These run for every send or execution, so they are Pydantic's compiled functions, without TypeAdapter's layer.
+        self.validate = adapter.validator.validate_python
+        self.read = adapter.validator.validate_json
+        self._write = adapter.serializer.to_json
+        self._may_have_sets = not layout.kinds.isdisjoint(_SET_KINDS)
+        # Validation turns an `Iterable` into an iterator, which is empty once it has been written.
+        self._has_iterators = "generator" in layout.kinds
+        # Whether `==` compares every part of a value. That is ten times faster than `differences`.
+        self._has_exact_equality = all(map(compares_every_field, layout.classes))
+        self._has_warned = False
+
+    def encode_arguments(self, given: dict[str, Any]) -> tuple[bytes, tuple[Path, ...]]:
+        """Validates arguments strictly. Returns their JSON, in which sets are sorted, and the paths of those sets."""
+        if PLAIN_TYPES.issuperset(map(type, given.values())):
+            encoded = self._dump(self.validate(given, strict=True))
+            if self.read(encoded) == given:
+                return encoded, ()
+        given = {name: list(value) if isinstance(value, Iterator) else value for name, value in given.items()}
+        encoded, checked = self._encode(given, strict=True)
+        if not self._may_have_sets or b"[" not in encoded:
+            return encoded, ()
+        tree = from_json(encoded)
+        if not (paths := tuple(dict.fromkeys(set_paths(checked, tree)))):
+            return encoded, ()
+        ordered = to_json(with_sorted_sets(tree, set(paths)))
+        # A custom serializer may give a meaning to the order of its array, and then that order must stay.
+        return (ordered, paths) if self._arrives(checked, ordered) else (encoded, ())
+
+    def encode_unchanged(self, value: object) -> bytes:
+        """Returns the JSON of a value that needs no coercion and arrives exactly. Otherwise returns empty bytes."""
+        if type(value) not in PLAIN_TYPES and isinstance(value, Iterator):
+            return b""
+        try:
+            encoded = self._dump(value)
+            arrived = self.read(encoded)
+        except Exception:  # noqa: BLE001 - the type's own code has got a value that nothing has validated
+            return b""
+        return b"" if self._differences(value, arrived) else encoded
+
+    def encode_coerced(self, value: object) -> bytes:
+        """Coerces a value to the type, and returns its JSON."""
+        return self._encode(list(value) if isinstance(value, Iterator) else value, strict=False)[0]
+
+    def unknown_fields(self, encoded: bytes, decoded: object) -> list[Path]:
+        """Returns the paths of the keys in `encoded` that were dropped when it was decoded to `decoded`."""
+        try:
+            kept = self._dump(self.read(encoded) if self._has_iterators else decoded)
+        except (PydanticSerializationError, UnicodeError):
+            # A validator has made a value that cannot be written. The schema alone then says which keys are known.
+            kept = b"null"
+        return [] if kept == encoded else self._layout.unknown_fields(from_json(encoded), from_json(kept))
+
+    def _encode(self, given: Any, *, strict: bool) -> tuple[bytes, Any]:
+        """Returns the JSON, and the validated value that it decodes to."""
+        try:
+            return self._encode_keys(given, strict=strict, by_alias=True)
+        except (ValueChanged, ValidationError) as refusal:
+            # A field with only a `serialization_alias` is written under a key from which it is not read.
+            try:
+                return self._encode_keys(given, strict=strict, by_alias=False)
+            except (ValueChanged, ValidationError):
+                raise refusal from None
+
+    def _encode_keys(self, given: Any, *, strict: bool, by_alias: bool) -> tuple[bytes, Any]:
+        try:
+            checked = self.validate(given, strict=True)
+        except ValidationError:
+            # Coercion comes second, because it may turn a valid member of a union into another member.
+            if strict:
+                raise
+            checked = self.validate(given)
+        encoded = self._dump(checked, by_alias=by_alias)
+        if self._has_iterators:
+            checked = given
+        # Validators may change a value on purpose. But Pydantic itself drops the unknown keys of a TypedDict, and
+        # rounds a number that is given for a float.
+        if (loss := next(filter(_is_loss, self._differences(given, checked)), None)) is not None:
+            raise ValueChanged(_describe(loss), loss.path)
+        # Pydantic does not validate the fields of a value that is already an instance of a model. Decoding does.
+        found = self._differences(checked, self.read(encoded))
+        for difference in found:
+            if not self._is_accepted(difference):
+                if _MASK in encoded and any(map(_is_secret, parts(difference.sent))):
+                    raise ValueChanged("a secret would arrive as asterisks; let the task look it up")
+                raise ValueChanged(_describe(difference), difference.path)
+        # `SerializeAsAny` writes the fields of a subclass too, and a worker refuses arguments with unknown fields.
+        if found and strict and (unknown := self.unknown_fields(encoded, self.read(encoded))):
+            raise ValueChanged(f"the annotated class has no field {unknown[0][-1]!r}", unknown[0])
+        self._warn_once(found)
+        return encoded, checked
+
+    def _dump(self, value: object, *, by_alias: bool = True) -> bytes:
+        return self._write(value, by_alias=by_alias, round_trip=True, warnings=False)
+
+    def _differences(self, sent: Any, arrived: Any) -> list[Difference]:
+        try:
+            if sent is arrived or (self._has_exact_equality and sent == arrived):
+                return []
+        except (TypeError, ValueError, ArithmeticError):
+            # Some part has no usable `==`. The comparison below finds which.
+            pass
+        return [one for one in differences(sent, arrived) if one.kind is not Kind.NOT_COMPARABLE]
+
+    def _arrives(self, value: object, encoded: bytes) -> bool:
+        try:
+            return all(map(self._is_accepted, self._differences(value, self.read(encoded))))
+        except ValidationError:
+            return False
+
+    def _is_accepted(self, difference: Difference) -> bool:
+        if difference.kind is Kind.BASE_CLASS:
+            return True
+        path = (*difference.path, 0) if difference.kind is Kind.ITEMS else difference.path
+        is_converted = difference.kind in (Kind.TYPE, Kind.ITEMS)
+        return is_converted and self._layout.is_untyped(path) and _is_plain_json(difference)
+
+    def _warn_once(self, found: list[Difference]) -> None:
+        if found and not self._has_warned:
+            self._has_warned = True
+            logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
+
+
+def _is_loss(difference: Difference) -> bool:
+    """Whether validation has lost information, and not merely converted a value."""
+    sent, arrived = difference.sent, difference.arrived
+    if difference.kind is Kind.KEYS:
+        return len(arrived) < len(sent) and arrived.keys() <= sent.keys()
+    # The float 0.1 is not equal to Decimal("0.1"), but it has all its digits.
+    is_rounded = isinstance(sent, int | Decimal) and isinstance(arrived, float) and arrived == float(sent)
+    return is_rounded and Decimal(repr(arrived)) != sent
+
+
+def _is_plain_json(difference: Difference) -> bool:
+    """Whether the part has arrived as its own plain JSON, and not as something else, such as its field's default."""
+    sent, arrived = difference.sent, difference.arrived
+    if not all(map(_has_plain_json, parts(sent))):
+        return False
+    if difference.path[-1:] == (EVERY_ITEM,):
+        return isinstance(arrived, str)
+    try:
+        plain = from_json(to_json(sent, by_alias=True, round_trip=True))
+    except PydanticSerializationError:
+        return False
+    paths, arrived = set(set_paths(sent, plain)), list(arrived) if difference.kind is Kind.ITEMS else arrived
+    return not any(differences(with_sorted_sets(plain, paths), with_sorted_sets(arrived, paths)))
+
+
+def _has_plain_json(part: object) -> bool:
+    """Whether the part's JSON is a form in which the receiver can recognize it without an annotation."""
+    if isinstance(part, Mapping):
+        # The keys 1 and "1" become the same key.
+        return len(to_jsonable_python(dict.fromkeys(part), bytes_mode="base64")) == len(part)
+    if isinstance(part, float):
+        return math.isfinite(part)
+    return not (isinstance(part, bytes | bytearray | Iterator) or _is_secret(part))
+
+
+def _is_secret(part: object) -> bool:
+    return hasattr(part, "get_secret_value")
+
+
+def _change(difference: Difference) -> str:
+    """Says what changes, and where. It names types and keys, but no values, because those may be confidential."""
+    sent, arrived = (type(one).__name__ for one in (difference.sent, difference.arrived))
+    place = ".".join("(key)" if key is EVERY_ITEM else str(key) for key in difference.path)
+    if difference.kind in (Kind.TYPE, Kind.BASE_CLASS):
+        what = f"a {sent} would arrive as a {arrived}"
+    elif difference.kind is Kind.KEYS:
+        what = f"a {sent} with {len(difference.sent)} keys would arrive with {len(difference.arrived)}"
+    else:
+        what = f"a {sent} would arrive with another value"
+    return f"{what}: at {place}" if place else what
+
+
+def _describe(difference: Difference) -> str:
+    if isinstance(difference.sent, Iterator):
+        advice = "an iterator can be read only once, so send a list"
+    elif difference.kind is Kind.KEYS:
+        advice = "declare every key, and use keys that differ as strings"
+    elif difference.kind in (Kind.TYPE, Kind.ITEMS):
+        advice = "annotate it with one exact type, or give each member of its union a Literal field"
+    else:
+        advice = "an alias, an exclusion, a serializer or a validator changes it; use a type that reads what it writes"
+    return f"{_change(difference)}; {advice}"
