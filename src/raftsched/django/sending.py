@@ -1,94 +1,100 @@
-"""Makes the sending of a job depend on the commit of the database transactions that are open at that moment."""
+"""Decides whether a job is sent at once, written to the outbox, or deferred until the open transactions commit."""
 
-from collections.abc import Callable
-from functools import partial
+import os
+from collections.abc import Sequence
 
 from asgiref.sync import sync_to_async
 from django.db import connections
-from django.db.backends.base.base import BaseDatabaseWrapper
 
+from raftsched.client.errors import CannotCallHere
 from raftsched.client.stored_jobs import job_bytes
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.django.application import app
+from raftsched.django.deferred import defer, waiting_send
 from raftsched.django.models import OutboxRow
 from raftsched.django.outbox import all_rows
 from raftsched.django.settings import settings
+from raftsched.django.transactions import Transaction, open_transactions, untracked_transaction
 from raftsched.outbox.table import check_payload, new_rows
+
+_SEND_AT_ONCE = "To send at once, whatever becomes of the transaction, use task.using(sender=DirectSender())."
 
 
 class TransactionSender:
-    """The Sender of a Django project, which makes the delivery of a task's job depend on a database commit.
+    """The Sender of a Django project. A job is sent if, and only if, all transactions around its send commit.
 
-    If RAFTSCHED["OUTBOX"] is set, it writes the jobs into the outbox: immediately, or after the commit if only other
-    databases than the outbox's have an open transaction. Without the outbox, it sends the jobs after the commit, or
-    immediately outside a transaction.
+    If RAFTSCHED["OUTBOX"] is set, the job goes through the outbox. Raises CannotCallHere inside a transaction whose end
+    it could not observe.
     """
 
     def send(self, outgoing: Outgoing) -> None:
-        if not _defer(outgoing):
+        if not _take(outgoing):
             outgoing.deliver()
 
     async def asend(self, outgoing: Outgoing) -> None:
-        # The open transactions are visible only in the thread that runs the ORM for this coroutine.
-        if not await sync_to_async(_defer)(outgoing):
+        # Inside a transaction, the ORM's thread may be the one that waits for this event loop, so it is not used.
+        # Otherwise only that thread can write to the outbox, and it may have a transaction that this context lacks.
+        is_taken = _defer(outgoing, open_transactions()) or await sync_to_async(_take)(outgoing)
+        if not is_taken:
             await outgoing.adeliver()
-
-
-class _AtCommit:
-    """An on_commit callback that calls `release` once the transactions of all the given databases have committed."""
-
-    def __init__(self, outgoing: Outgoing, release: Callable[[], object], aliases: list[str]) -> None:
-        self.outgoing = outgoing
-        self._release = release
-        self._commits_left = len(aliases)
-        for alias in aliases:
-            connections[alias].on_commit(self)
-
-    @property
-    def is_waiting(self) -> bool:
-        return self._commits_left > 0
-
-    def __call__(self) -> None:
-        self._commits_left -= 1
-        if not self._commits_left:
-            self._release()
 
 
 def deferred_job(request_id: str) -> bytes | None:
     """Returns the serialized job with this request id, if it has not been sent to the cluster yet.
 
-    Such a job waits for a commit in this thread, or is in the outbox.
+    Such a job waits for a commit in this process, or is in the outbox.
     """
-    for connection in connections.all(initialized_only=True):
-        for _, callback, *_ in connection.run_on_commit:
-            if isinstance(callback, _AtCommit) and callback.is_waiting and callback.outgoing.request_id == request_id:
-                return job_bytes(callback.outgoing.specs[0], app.namespace)
+    if outgoing := waiting_send(request_id):
+        return job_bytes(outgoing.specs[0], app.namespace)
     if settings().outbox and (row := all_rows().filter(request_id=request_id).first()):
         return bytes(row.job)
     return None
 
 
-def _is_open(connection: BaseDatabaseWrapper) -> bool:
-    """Whether the connection is in a transaction.
-
-    The one that wraps a TestCase does not count: it never commits, and does not exist in production.
-    """
-    return any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-
-
-def _defer(outgoing: Outgoing) -> bool:
+def _take(outgoing: Outgoing) -> bool:
     """Writes the jobs to the outbox or defers them until the commit. Returns False if the caller must send them now."""
-    aliases = [connection.alias for connection in connections.all(initialized_only=True) if _is_open(connection)]
+    if connection := untracked_transaction():
+        raise CannotCallHere(
+            f"the database {connection.alias!r} is in a transaction that Django did not begin, so the job cannot wait"
+            f" for its commit: use transaction.atomic(). {_SEND_AT_ONCE}"
+        )
+    transactions = open_transactions()
     if not settings().outbox:
-        if aliases:
-            for spec in outgoing.specs:
-                check_payload(spec)
-            _AtCommit(outgoing, outgoing.deliver, aliases)
-        return bool(aliases)
-    rows = [OutboxRow(**columns) for columns in new_rows(outgoing.specs, app.namespace, outgoing.request_id)]
-    write = partial(all_rows().bulk_create, rows)
-    if aliases and settings().outbox_database not in aliases:
-        _AtCommit(outgoing, write, aliases)
-    else:
-        write()
+        return _defer(outgoing, transactions)
+    # A row that is written now shares the fate of the transaction on the caller's own connection, and of no other.
+    own = connections[settings().outbox_database]
+    is_enough = all(one.connection is own and one.pid == os.getpid() for one in transactions)
+    if is_enough or not _defer(outgoing, transactions):
+        rows = new_rows(outgoing.specs, app.namespace, outgoing.request_id)
+        all_rows().bulk_create(OutboxRow(**columns) for columns in rows)
     return True
+
+
+def _defer(outgoing: Outgoing, transactions: Sequence[Transaction]) -> bool:
+    """Makes the jobs wait for the transactions. Returns False if none is open."""
+    if not transactions:
+        return False
+    for transaction in transactions:
+        _require_observable(transaction)
+    # The jobs are checked now, while the application can still roll back.
+    if settings().outbox:
+        return defer(outgoing, new_rows(outgoing.specs, app.namespace, outgoing.request_id), transactions)
+    for spec in outgoing.specs:
+        check_payload(spec)
+    return defer(outgoing, [], transactions)
+
+
+def _require_observable(transaction: Transaction) -> None:
+    alias = transaction.connection.alias
+    if transaction.pid != os.getpid():
+        raise CannotCallHere(
+            f"this process was forked inside a transaction of the database {alias!r}, and will not see its commit:"
+            f" fork outside transaction.atomic(). {_SEND_AT_ONCE}"
+        )
+    # With autocommit off, a send after the program's last commit would wait for ever, and nobody would notice. Django
+    # refuses `on_commit` there too. A row in the outbox is like any other write, which the program knows to commit.
+    if not transaction.is_in_block and not (settings().outbox and alias == settings().outbox_database):
+        raise CannotCallHere(
+            f"autocommit is off for the database {alias!r}: send inside transaction.atomic(using={alias!r}), and the"
+            f" job waits for the next commit. {_SEND_AT_ONCE}"
+        )

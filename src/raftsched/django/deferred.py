@@ -1,0 +1,201 @@
+"""Keeps the sends of a transaction until it ends, and then delivers them together or drops them."""
+
+import contextlib
+import enum
+import logging
+import uuid
+import weakref
+from collections.abc import Iterator, Sequence
+from typing import Any, cast
+
+from django.db import Error
+from django.db.models import Max, QuerySet
+
+from raftsched.client.tasks.delivery import deliver_together
+from raftsched.client.tasks.sending import Outgoing
+from raftsched.django.models import OutboxRow
+from raftsched.django.outbox import all_rows
+from raftsched.django.settings import settings
+from raftsched.django.transactions import Transaction
+
+logger = logging.getLogger(__name__)
+
+_UNDECIDED = (
+    "the outbox's database has committed, but the transaction of another database had not ended;"
+    " retry the row if that transaction was committed, and discard it otherwise"
+)
+# Fewer than the 999 parameters that a statement may have in old versions of SQLite.
+_SENDS_PER_STATEMENT = 500
+
+
+class _State(enum.Enum):
+    WAITING = enum.auto()
+    DROPPED = enum.auto()
+    # Delivered, refused, or written to the outbox.
+    DONE = enum.auto()
+
+
+class _Send:
+    """A send that waits for one or more transactions, and is in the Batch of each.
+
+    It leaves WAITING once: for DROPPED at the first rollback, or for DONE at the last commit.
+    """
+
+    def __init__(self, outgoing: Outgoing, rows: Sequence[dict[str, Any]], commits_left: int) -> None:
+        self.outgoing = outgoing
+        # The columns of its outbox rows; empty without the outbox.
+        self.rows = rows
+        self.commits_left = commits_left
+        self.state = _State.WAITING
+        # Set once the rows are written but set aside; see `Batch.prepare`. They have this value as their `claim`, and
+        # ids above `after_id`, which spares a scan of the table.
+        self.claim = ""
+        self.after_id = 0
+
+
+# The sends by request id, for as long as a Batch has them.
+_sends: weakref.WeakValueDictionary[str, _Send] = weakref.WeakValueDictionary()
+
+
+def defer(outgoing: Outgoing, rows: Sequence[dict[str, Any]], transactions: Sequence[Transaction]) -> bool:
+    """Makes the send wait for the transactions. Returns False if other threads have just ended all of them."""
+    with contextlib.ExitStack() as locks:
+        for transaction in sorted(transactions, key=id):
+            locks.enter_context(transaction.lock)
+        still_open = [transaction for transaction in transactions if transaction.is_open]
+        send = _sends[outgoing.request_id] = _Send(outgoing, rows, len(still_open))
+        for transaction in still_open:
+            if transaction.pending is None:
+                transaction.pending = Batch(transaction)
+            cast("Batch", transaction.pending).add(send)
+    return bool(still_open)
+
+
+def waiting_send(request_id: str) -> Outgoing | None:
+    """Returns the send with this request id, if it waits for a commit in this process."""
+    send = _sends.get(request_id)
+    return send.outgoing if send is not None and send.state is _State.WAITING else None
+
+
+class Batch:
+    """The sends of one transaction. Implements the Pending protocol of `transactions.py`.
+
+    They are delivered by an on_commit callback that the first send registers, so that later callbacks can read their
+    job ids. If an earlier callback raises, `finish` delivers them instead. Failures are raised only by `finish`,
+    because Django would drop the callbacks after one that raises.
+    """
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._connection = transaction.connection
+        self._awaits_capture = transaction.awaits_capture
+        self._sends: list[_Send] = []
+        # The first `_committed` sends have counted this transaction's commit.
+        self._committed = 0
+        # Dropped sends whose rows are in the outbox already.
+        self._to_delete: list[_Send] = []
+        self._failed: list[tuple[Outgoing, Exception]] = []
+
+    def __len__(self) -> int:
+        return len(self._sends)
+
+    def add(self, send: _Send) -> None:
+        # A test may begin to capture callbacks at any point, so there each send needs its own.
+        is_first = self._committed == len(self._sends)
+        if (is_first or self._awaits_capture) and self._connection.in_atomic_block:
+            self._connection.on_commit(self._on_commit)
+        self._sends.append(send)
+
+    def roll_back_to(self, count: int) -> None:
+        for send in self._sends[count:]:
+            if send.state is _State.WAITING:
+                send.state = _State.DROPPED
+                if send.claim:
+                    self._to_delete.append(send)
+        del self._sends[count:]
+        self._committed = min(self._committed, count)
+
+    def prepare(self) -> None:
+        """Writes the outbox rows, if this is a transaction of the outbox's database.
+
+        A send that also waits for another database is written as set aside, until that one commits. If the process dies
+        between the two commits, the job neither runs nor vanishes.
+        """
+        if self._connection.alias != settings().outbox_database:
+            return
+        sends = [send for send in self._sends if send.rows and send.state is _State.WAITING and not send.claim]
+        if undecided := [send for send in sends if send.commits_left > 1]:
+            after_id = all_rows().aggregate(last=Max("id"))["last"] or 0
+            for send in undecided:
+                send.claim, send.after_id = uuid.uuid4().hex, after_id
+        _write(sends)
+        for send in sends:
+            if not send.claim:
+                send.state = _State.DONE
+
+    def finish(self, *, may_raise: bool) -> None:
+        try:
+            for rows in _rows_set_aside(self._to_delete):
+                rows.delete()
+        except Error:
+            logger.exception("outbox rows of a rolled-back transaction stay set aside; discard them")
+        # A test needs no `captureOnCommitCallbacks` for the outbox.
+        if not self._awaits_capture or settings().outbox:
+            self._commit()
+        self._report(may_raise=may_raise)
+
+    def _on_commit(self) -> None:
+        self._commit()
+        if self._awaits_capture:
+            self._report(may_raise=True)
+
+    def _commit(self) -> None:
+        """Counts the commit once for each send, and delivers the sends that wait for no other."""
+        sends = self._sends[self._committed :]
+        self._committed = len(self._sends)
+        ready = []
+        for send in sends:
+            send.commits_left -= 1
+            if not send.commits_left and send.state is _State.WAITING:
+                send.state = _State.DONE
+                ready.append(send)
+        if direct := [send.outgoing for send in ready if not send.rows]:
+            self._failed += deliver_together(direct)
+        if for_outbox := [send for send in ready if send.rows]:
+            try:
+                _write([send for send in for_outbox if not send.claim])
+                for rows in _rows_set_aside([send for send in for_outbox if send.claim]):
+                    rows.update(due_ms=0, claim=None, error=None)
+            except Error as error:
+                self._failed += [(send.outgoing, error) for send in for_outbox]
+
+    def _report(self, *, may_raise: bool) -> None:
+        """Raises the first failure if it may, and logs all that it does not raise."""
+        failed, self._failed = self._failed, []
+        if unraised := failed[1:] if may_raise else failed:
+            lines = "".join(f"\n{_describe(outgoing)}: {type(error).__name__}: {error}" for outgoing, error in unraised)
+            logger.error("a transaction was committed, but %d of its sends failed:%s", len(failed), lines)
+        if may_raise and failed:
+            outgoing, error = failed[0]
+            others = f" {len(unraised)} more sends failed; see the log." if unraised else ""
+            error.add_note(f"The transaction was committed, but the send of {_describe(outgoing)} failed.{others}")
+            raise error
+
+
+def _write(sends: Sequence[_Send]) -> None:
+    rows = []
+    for send in sends:
+        set_aside = {"due_ms": None, "claim": send.claim, "error": _UNDECIDED} if send.claim else {}
+        rows += [OutboxRow(**columns | set_aside) for columns in send.rows]
+    all_rows().bulk_create(rows, batch_size=_SENDS_PER_STATEMENT)
+
+
+def _rows_set_aside(sends: Sequence[_Send]) -> Iterator[QuerySet[OutboxRow]]:
+    for start in range(0, len(sends), _SENDS_PER_STATEMENT):
+        some = sends[start : start + _SENDS_PER_STATEMENT]
+        after_id = min(send.after_id for send in some)
+        yield all_rows().filter(id__gt=after_id, claim__in=[send.claim for send in some])
+
+
+def _describe(outgoing: Outgoing) -> str:
+    handlers = ", ".join(sorted({str(spec.handler) for spec in outgoing.specs}))
+    return f"{handlers} (request id {outgoing.request_id})"
