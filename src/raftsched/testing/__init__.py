@@ -2,7 +2,7 @@
 
 `cluster.py` is the API that tests use. `node.py` runs the node, and `channel.py` carries the clients' calls to it.
 `work_loop.py` picks the next worker and advances the clock, `worker_session.py` leases executions for one worker, and
-`attempts.py` calls the handlers.
+`attempts.py` calls the handlers. `real_time.py` keeps their timers running under freezegun.
 """
 
 from raftsched.testing.attempts import HandlerFailed, Ran

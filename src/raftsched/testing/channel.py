@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import contextvars
-import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn, Self
 
@@ -11,6 +10,7 @@ import grpc
 
 from raftsched.api.executions.worker_service import END_OF_STREAM
 from raftsched.testing.node import LocalNode
+from raftsched.testing.real_time import monotonic_s
 
 Metadata = Sequence[tuple[str, Any]]
 Serialize = Callable[[Any], bytes]
@@ -34,7 +34,7 @@ class _ServerCall:
     def __init__(self, metadata: Metadata, timeout_s: float | None, respond: Callable[[object], None]) -> None:
         self.requests: asyncio.Queue[Any] = asyncio.Queue()
         self._metadata = metadata
-        self._deadline_s = None if timeout_s is None else time.monotonic() + timeout_s
+        self._deadline_s = None if timeout_s is None else monotonic_s() + timeout_s
         self._respond = respond
         self._end: object = _closed()
 
@@ -69,7 +69,7 @@ class _ServerCall:
         """Does nothing, because no client reads initial metadata."""
 
     def time_remaining(self) -> float | None:
-        return None if self._deadline_s is None else max(0.0, self._deadline_s - time.monotonic())
+        return None if self._deadline_s is None else max(0.0, self._deadline_s - monotonic_s())
 
     def invocation_metadata(self) -> Metadata:
         return self._metadata

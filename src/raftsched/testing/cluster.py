@@ -24,6 +24,7 @@ from raftsched.client.worker.output import copy_logs, copy_prints
 from raftsched.testing.attempts import Ran
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
+from raftsched.testing.real_time import with_real_time
 from raftsched.testing.work_loop import WorkLoop
 from raftsched.testing.worker_session import EPOCH
 
@@ -78,7 +79,7 @@ class LocalCluster:
             channel = cast("grpc.aio.Channel", LocalChannel(self._node))
             stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE)))
             # The event loop for the asynchronous handlers of a blocking test. It is created on first use.
-            self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+            self._runner = asyncio.Runner(loop_factory=lambda: with_real_time(asyncio.new_event_loop()))
             stack.callback(self._runner.close)
             self.client = stack.enter_context(SyncClient([ADDRESS]))
             for worker in workers:
@@ -265,6 +266,7 @@ def _time_ms(time: datetime, field: str) -> int:
 
 
 async def _start_node(directory: Path, now_ms: int) -> LocalNode:
+    with_real_time(asyncio.get_running_loop())
     return LocalNode(directory, now_ms)
 
 

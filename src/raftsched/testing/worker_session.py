@@ -24,6 +24,7 @@ from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.testing.attempts import HandlerCall, HandlerFailed, Ran
 from raftsched.testing.node import LocalNode
+from raftsched.testing.real_time import monotonic_s
 from raftsched.v1 import worker_pb2
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -56,6 +57,20 @@ class _Relayed(HandlerRegistry):
         ]
 
 
+class _RealTimePool(RunnerPool):
+    """A pool whose run timeouts ignore what a test does to `time.monotonic`."""
+
+    def now_s(self) -> float:
+        return monotonic_s()
+
+
+class _LastingSession(Session):
+    """A session that never lapses, like its counterpart on a node whose clock is frozen."""
+
+    def check_suspend(self) -> None:
+        """Does nothing. A test that changes `time.monotonic` would look like a suspend of the machine."""
+
+
 class WorkerSession:
     """One session of a worker, on the node's event loop.
 
@@ -69,7 +84,7 @@ class WorkerSession:
         self._stream = node.open_stream()
         self._sending: asyncio.Queue[worker_pb2.WorkerMessage] = asyncio.Queue()
         with keeping_output(worker.keep_output):
-            self._pool = RunnerPool(concurrency=1, processes=1, listener=self)
+            self._pool = _RealTimePool(concurrency=1, processes=1, listener=self)
         self._leased = 0
         self._wants_lease = False
         self._call: HandlerCall | None = None
@@ -86,7 +101,7 @@ class WorkerSession:
         await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
         welcome = self._stream.send_queue.get_nowait()
         assert welcome is not None
-        self._session = Session(
+        self._session = _LastingSession(
             welcome.welcome,
             opened_s=time.monotonic(),
             handlers=_Relayed(worker._handlers, self),

@@ -5,7 +5,7 @@ executions and dedup claims are decoded by the thousand, so `convert.py` builds 
 """
 
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import timedelta
 from enum import StrEnum
 from functools import cache, partial
 from types import UnionType
@@ -13,6 +13,7 @@ from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
 
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.client.messages.fields import enum_value, span_value, time_value
 
@@ -53,7 +54,8 @@ def _converter(annotation: Any, field: Any) -> Callable[[Any], Any]:
     if get_origin(annotation) is tuple:
         convert_item = _converter(get_args(annotation)[0], field)
         return lambda items: tuple(map(convert_item, items))
-    if annotation is datetime:
+    # The annotation is not compared with `datetime`, because freezegun replaces that name with a subclass.
+    if field.message_type is Timestamp.DESCRIPTOR:
         return time_value
     if annotation is timedelta:
         return span_value

@@ -110,7 +110,7 @@ class RunnerPool:
         self._burst = 1
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
-        self._watchdog = HandlerWatchdog(self._runners, concurrency, listener, self._time_out)
+        self._watchdog = HandlerWatchdog(self._runners, concurrency, listener, self._time_out, self.now_s)
         # The `contextvars` context as it was when the pool was created. Each runner and each call in a thread starts
         # from a copy of it.
         self._context = contextvars.copy_context()
@@ -128,6 +128,10 @@ class RunnerPool:
     def running(self) -> int:
         """The number of handlers that are running."""
         return sum(runner.current is not None for runner in self._runners)
+
+    def now_s(self) -> float:
+        """Reads the monotonic clock by which run timeouts are measured. `raftsched.testing` overrides it."""
+        return time.monotonic()
 
     def has_backlog(self, count: int) -> bool:
         """Whether the executions that wait for a slot exceed both `count` and `_MIN_BACKLOG`.
@@ -188,8 +192,8 @@ class RunnerPool:
     def waiting_for_s(self) -> float:
         """Returns how long the oldest waiting execution has waited for a slot or a process; 0 if none is waiting."""
         if self._awaiting_process:
-            return time.monotonic() - self._awaiting_process[0][0].received_s
-        return time.monotonic() - self._waiting[0].received_s if self._waiting else 0.0
+            return self.now_s() - self._awaiting_process[0][0].received_s
+        return self.now_s() - self._waiting[0].received_s if self._waiting else 0.0
 
     def stop(self, block: LeasedBlock, index: int, reason: StopReason) -> bool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
@@ -225,7 +229,7 @@ class RunnerPool:
                 continue
             stopped = (runner.block, [runner.index])
             if runner.current is context:
-                runner.stopped_s = time.monotonic()
+                runner.stopped_s = self.now_s()
                 context.mark_stopped(reason)
                 self._processes.kill(context)
                 self._stopped_off_loop.append(stopped)
@@ -282,7 +286,7 @@ class RunnerPool:
             # Capture the stack before the handler sees the stop and unwinds, to show where it spent its time.
             stack_frames = [*awaiting_frames(runner.task)] if runner.mode is ASYNC else self._threads.frames_of(context)
             stack_frames = [] if runner.mode is PROCESS else stack_frames
-        runner.stopped_s = time.monotonic()
+        runner.stopped_s = self.now_s()
         context.mark_stopped(reason)
         # Send output and progress now, because a handler in a thread may never return.
         _send_notes(runner, context)

@@ -69,7 +69,7 @@ def in_current_scopes(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def export_data(context: Context) -> dict[str, Any]:
-    """Returns what an attempt in a handler's process has told Sentry, as plain values for `import_data`.
+    """Returns what an attempt in a handler's process has given to Sentry, as plain values for `import_data`.
 
     Errors are logged, not raised.
     """

@@ -209,7 +209,7 @@ class Session:
             handlers=self._handlers.all_for([kind.handler for kind in batch.kinds]),
             ack_buffer=self.ack_buffer,
             received_ms=int(time.time() * 1000),
-            received_s=time.monotonic(),
+            received_s=self._pool.now_s(),
             calls=self._calls,
         )
         unwanted = self._leases.ids_under(block.token) | self._cancelled_early.get(block.token, set())

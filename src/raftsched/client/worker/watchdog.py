@@ -6,7 +6,6 @@ were stopped.
 """
 
 import asyncio
-import time
 from collections.abc import Callable, Collection, Sequence
 
 from raftsched.client.context import Context, StopReason
@@ -58,7 +57,7 @@ class HandlerWatchdog:
     """Checks `runners` periodically, from a call of `start` until no runner is left. Only the event loop uses it.
 
     `runners` is the pool's live set. `time_out` is called for each handler that exceeds its run timeout, with that
-    timeout in milliseconds.
+    timeout in milliseconds. `now_s` is the pool's monotonic clock.
     """
 
     def __init__(
@@ -67,11 +66,13 @@ class HandlerWatchdog:
         concurrency: int,
         listener: PoolListener,
         time_out: Callable[[Runner, Context, int], None],
+        now_s: Callable[[], float],
     ) -> None:
         self._runners = runners
         self._concurrency = concurrency
         self._listener = listener
         self._time_out = time_out
+        self._now_s = now_s
         # The timer of the next check; None while the watchdog is idle.
         self._timer: asyncio.TimerHandle | None = None
         # The number of stuck handlers at the last check. An error is logged only when the number grows.
@@ -90,7 +91,7 @@ class HandlerWatchdog:
         if self._runners:
             self.start()
         self._listener.check_suspend()
-        now_s = time.monotonic()
+        now_s = self._now_s()
         started: list[Running] = []
         stuck: list[Runner] = []
         for runner in self._runners:

@@ -28,7 +28,7 @@ class Printing(Transport):
 
 
 def introduce() -> None:
-    """Tells Sentry the job's id in every way that an event can carry it."""
+    """Gives Sentry the job's id in every way that an event can carry it."""
     job = str(current_context().job_id)
     sentry_sdk.set_user({"id": job})
     sentry_sdk.set_tag(f"job-{job}", "isolation scope")
