@@ -87,6 +87,8 @@ def project(tmp_path: Path) -> Path:
 
 
 def test_the_tests_of_the_django_project_pass_with_and_without_an_outbox(project: Path) -> None:
+    handlers = "from raftsched.django import app; print(app._handlers.names)"
+    assert "accounts.reports.count_users" in python(project, "manage.py", "shell", "--command", handlers)
     (project / "accounts" / "test_reports.py").write_text(REPORT_TEST)
     assert "Ran 2 tests" in python(project, "manage.py", "test")
     assert "2 passed" in python(project, "-m", "pytest", "--ds", "mysite.settings", "-p", "no:schemathesis")

@@ -120,7 +120,8 @@ def project_time(time: datetime | None) -> datetime | None:
 
 def _current_alias(sent_alias: str, task: Task[..., Any]) -> str:
     """Returns the alias of a raftsched backend, preferably the one that sent the job. A result refreshes through it."""
-    for alias in (sent_alias, task.backend, *task_backends):
+    aliases: list[str] = [sent_alias, task.backend, *task_backends]
+    for alias in aliases:
         if alias in task_backends.settings and issubclass(task_backends[alias].task_class, RaftschedTask):
             return alias
     return task.backend

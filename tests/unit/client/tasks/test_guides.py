@@ -3,6 +3,7 @@
 import asyncio
 import runpy
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -10,9 +11,9 @@ from typing import Any
 import httpx
 import pytest
 
-from raftsched.client import SyncClient, Worker
+from raftsched.client import AccessMode, SyncClient, Worker
 from raftsched.client.worker import default
-from raftsched.testing import LocalCluster
+from tests.shop.roles import ClusterWithRoles, Tokens, enforce_roles
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.pages import ROOT, code_blocks
 from tests.waiting import DEADLINE_S
@@ -28,6 +29,15 @@ LINES_THERE = {"arithmetic": 5, "words": 7, "slow_sum": 25}
 def _nodes(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTSCHED_NODES", address)
     monkeypatch.setattr(default, "app", Worker())
+
+
+@pytest.fixture
+def tokens(address: str) -> Iterator[Tokens]:
+    """Enforces roles on the package's cluster for one test."""
+    tokens = enforce_roles([address])
+    yield tokens
+    with SyncClient([address], token=tokens.admin) as admin:
+        admin.set_access_mode(AccessMode.OPEN)
 
 
 def tutorial(name: str) -> dict[str, Any]:
@@ -64,13 +74,13 @@ async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it
         assert await program["add"].sent(int(output.split()[1])).aresult(DEADLINE_S) == 5
 
 
-async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
+async def test_the_fastapi_page_serves_exports_through_two_lifespans(tokens: Tokens) -> None:
     routes, _, with_worker = code_blocks(ROOT / "docs" / "fastapi.md", "python")
     shop: dict[str, Any] = {"__name__": "shop"}
     exec(routes, shop)
     transport, jobs = httpx.ASGITransport(shop["api"]), shop["jobs"]
     exec(with_worker, shop)
-    shop["jobs"] = jobs
+    jobs.token, jobs.client = tokens.worker, SyncClient(token=tokens.editor)
     for table in ("customers", "orders"):
         async with shop["lifespan"](None), httpx.AsyncClient(transport=transport, base_url="http://shop") as browser:
             post = {"json": {"table": table}, "headers": {"Idempotency-Key": table}}
@@ -80,6 +90,10 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
             assert (await browser.get("/exports/987654321")).status_code == 404
             assert (await browser.get("/exports/0")).status_code == 422
             assert (await browser.post("/exports", **post | {"json": {"table": "other"}})).status_code == 422
+            for key, status in ((b"", 422), (b"k" * 201, 422), (b"a\tb", 422), (b"\x85", 422), (b"k" * 200, 202)):
+                answer = await browser.post("/exports", json={"table": "any"}, headers={b"Idempotency-Key": key})
+                assert answer.status_code == status
+    jobs.client.close()
 
 
 @pytest.mark.filterwarnings("ignore:Using `httpx` with")
@@ -88,7 +102,7 @@ def test_the_fastapi_pages_test_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "shop", shop := ModuleType("shop"))
     exec(routes, vars(shop))
     exec(test, vars(shop))
-    with LocalCluster() as cluster:
+    with ClusterWithRoles(shop.jobs) as cluster:
         shop.test_an_export_is_built(cluster)
 
 
