@@ -23,6 +23,7 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.transport.channels import ChannelPool
+from raftsched.client.transport.target import Target
 from raftsched.model.levels import HIGHEST
 from raftsched.v1 import job_pb2
 from tests.cluster.commands import command
@@ -166,7 +167,7 @@ async def test_new_cron_forms_need_a_new_node_and_are_stored_in_the_old_form(
 
 
 async def test_a_field_that_the_old_node_lacks_is_dropped_or_names_its_release(mixed: MixedCluster) -> None:
-    pool = ChannelPool([mixed.addresses[1]])
+    pool = ChannelPool(Target([mixed.addresses[1]]))
 
     async def create(**fields: object) -> job_pb2.Job:
         request = job_pb2.CreateJobRequest(job={"handler": "h", **fields})

@@ -21,7 +21,7 @@ from raftsched.cli.parsing.values import ADDRESS, DURATION, NON_EMPTY, ListOptio
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
-from raftsched.client.transport import channels
+from raftsched.client.transport import failover
 from raftsched.client.transport.addresses import DEFAULT_NODES
 from raftsched.client.transport.tls import TlsFiles
 
@@ -81,11 +81,11 @@ def warnings_shown(*, as_json: bool) -> Iterator[None]:
     With `as_json` they are suppressed, because standard error may then contain only the JSON error document.
     """
     handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
-    channels.logger.addHandler(handler)
+    failover.logger.addHandler(handler)
     try:
         yield
     finally:
-        channels.logger.removeHandler(handler)
+        failover.logger.removeHandler(handler)
 
 
 def connection_options(function: F, *, envvar: str | None = None) -> F:

@@ -131,7 +131,6 @@ from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, Fold
 from raftsched.client.searches import FailedStep, FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
-from raftsched.client.transport.tls import NO_TLS, TlsFiles
 from raftsched.client.values import (
     Attempt,
     AttemptOutcome,
@@ -168,16 +167,18 @@ _ON_FIRST_USE = {
     "worker.app": ("Worker", "WorkerStats"),
     "tasks.sending": ("DirectSender", "NotSentYet", "Outgoing", "Sender"),
     "tasks.task": ("Sent", "Task", "TaskCall"),
+    "transport.tls": ("NO_TLS", "TlsFiles"),
 }
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
     from raftsched.client.tasks.task import Sent, Task, TaskCall
+    from raftsched.client.transport.tls import NO_TLS, TlsFiles
     from raftsched.client.worker.app import Worker, WorkerStats
 else:
 
     def __getattr__(name: str) -> object:
-        """Loads the worker and tasks on first use, so that programs which only make calls start sooner."""
+        """Loads the worker, tasks and gRPC's types on first use, so that a program imports only what it needs."""
         for module, names in _ON_FIRST_USE.items():
             if name in names:
                 return getattr(import_module(f"raftsched.client.{module}"), name)

@@ -1,10 +1,9 @@
 """The asyncio `Client`: its settings and lifecycle. Its API methods are inherited from the mixins in `calls/`."""
 
-from collections.abc import Sequence
+import functools
+from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Self
-
-import grpc
+from typing import TYPE_CHECKING, Self
 
 from raftsched.client.calls.access_calls import AccessCalls
 from raftsched.client.calls.alert_calls import AlertCalls
@@ -13,7 +12,6 @@ from raftsched.client.calls.backfill_calls import BackfillCalls
 from raftsched.client.calls.bulk_calls import BulkCalls
 from raftsched.client.calls.calendar_calls import CalendarCalls
 from raftsched.client.calls.cluster_calls import ClusterCalls
-from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.calls.create_calls import CreateCalls
 from raftsched.client.calls.ensure_calls import EnsureCalls
 from raftsched.client.calls.event_calls import EventCalls
@@ -28,7 +26,24 @@ from raftsched.client.calls.search_calls import SearchCalls
 from raftsched.client.calls.waiting import WaitCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.transport.addresses import chosen_addresses
-from raftsched.client.transport.channels import ChannelPool, checked_timeout
+from raftsched.client.transport.failover import NodePool, checked_timeout
+from raftsched.client.transport.host import check_not_exiting
+from raftsched.client.transport.target import Target
+
+if TYPE_CHECKING:
+    import grpc
+
+
+@functools.cache
+def _channel_pool_class() -> Callable[[Target], NodePool]:
+    """Imports gRPC, which a process that only sends tasks does not need.
+
+    The result is cached because a finalizer may create a client, and nothing can be imported while Python exits.
+    """
+    check_not_exiting()
+    from raftsched.client.transport.channels import ChannelPool
+
+    return ChannelPool
 
 
 class Client(
@@ -86,15 +101,12 @@ class Client(
         namespace: str = "default",
         *,
         timeout_s: float = 30.0,
-        credentials: grpc.ChannelCredentials | None = None,
+        credentials: "grpc.ChannelCredentials | None" = None,
         caller: str | None = None,
         token: str | None = None,
     ) -> None:
-        self._pool = ChannelPool(chosen_addresses(addresses), credentials, caller, token)
-        self.namespace = namespace
-        self._timeout_s = checked_timeout(timeout_s)
-        self._creates = CreateCoalescer(self._pool, timeout_s)
-        self._keys = KeyCoalescer(self._pool, timeout_s)
+        pool = _channel_pool_class()(Target(chosen_addresses(addresses), credentials, caller, token))
+        super().__init__(pool, namespace, checked_timeout(timeout_s))
 
     @property
     def addresses(self) -> tuple[str, ...]:

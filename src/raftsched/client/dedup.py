@@ -9,15 +9,16 @@ from collections.abc import Callable, Coroutine, Sequence
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
-
-import grpc
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 from raftsched.client.async_client import Client
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result
 from raftsched.client.outcomes import Snooze
 from raftsched.client.values import KeyClaim
+
+if TYPE_CHECKING:
+    import grpc
 
 T = TypeVar("T")
 # A Client method bound to its arguments. It is picklable, so that a handler process can send it to the worker.
@@ -56,7 +57,7 @@ class HandlerCalls:
     """
 
     def __init__(
-        self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None, token: str | None = None
+        self, addresses: Sequence[str], credentials: "grpc.ChannelCredentials | None", token: str | None = None
     ) -> None:
         self._addresses = addresses
         self._credentials = credentials

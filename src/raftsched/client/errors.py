@@ -5,15 +5,16 @@ may change.
 """
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import grpc
-import grpc.aio
 from google.protobuf.message import DecodeError
-from google.rpc import error_details_pb2, status_pb2
+from google.rpc import code_pb2, error_details_pb2, status_pb2
 
 from raftsched.client.messages.frozen import frozen
 from raftsched.v1 import job_pb2
+
+if TYPE_CHECKING:
+    import grpc.aio
 
 # The latest release that added API methods.
 _NEWEST_CALLS = "0.3.0"
@@ -49,7 +50,7 @@ class RaftschedError(Exception):
         field: str = "",
         metadata: dict[str, str] | None = None,
         violations: Iterable[FieldViolation] = (),
-        code: grpc.StatusCode | None = None,
+        code: "grpc.StatusCode | int | None" = None,
     ) -> None:
         self.message = message or (type(self).__doc__ or "").strip()
         self.reason = reason or self.default_reason
@@ -57,13 +58,25 @@ class RaftschedError(Exception):
         self.field = field
         self.metadata = metadata or {}
         self.violations = tuple(violations)
-        # The gRPC status code; None if the error arose in the client.
+        # The number of the gRPC status code, as in google.rpc.Code; None if the error arose in the client.
+        self.status_code: int | None
         self.code = code
         # The request id of a failed change. Repeating the call with this id cannot apply the change twice.
         self.request_id = ""
         # For an error of `create_many`: the ids of the jobs that its earlier batches registered.
         self.created_ids: tuple[int, ...] = ()
         super().__init__(self.message)
+
+    @property
+    def code(self) -> "grpc.StatusCode | None":
+        """`status_code` as a member of gRPC's enum. Reading it imports the gRPC library."""
+        import grpc
+
+        return next((code for code in grpc.StatusCode if code.value[0] == self.status_code), None)
+
+    @code.setter
+    def code(self, code: "grpc.StatusCode | int | None") -> None:
+        self.status_code = code if code is None or isinstance(code, int) else code.value[0]
 
     def __str__(self) -> str:
         if self.field and not self.message.startswith(self.field):
@@ -429,27 +442,42 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
 
 # The classes for errors without ErrorInfo, which come from gRPC itself. A node that is stopping cuts calls off with
 # CANCELLED. Their outcome is as unknown as that of a call that lost its connection.
-_BY_CODE: dict[grpc.StatusCode, type[RaftschedError]] = {
-    grpc.StatusCode.UNAVAILABLE: Unavailable,
-    grpc.StatusCode.CANCELLED: Unavailable,
-    grpc.StatusCode.DEADLINE_EXCEEDED: DeadlineExceeded,
-    grpc.StatusCode.INVALID_ARGUMENT: InvalidField,
+_BY_CODE: dict[int, type[RaftschedError]] = {
+    code_pb2.UNAVAILABLE: Unavailable,
+    code_pb2.CANCELLED: Unavailable,
+    code_pb2.DEADLINE_EXCEEDED: DeadlineExceeded,
+    code_pb2.INVALID_ARGUMENT: InvalidField,
 }
 
-_CODES: dict[int, grpc.StatusCode] = {code.value[0]: code for code in grpc.StatusCode}
+
+def from_rpc(failure: "grpc.aio.AioRpcError") -> RaftschedError:
+    """Returns the exception for a failed call of the gRPC library."""
+    trailing: Any = failure.trailing_metadata()
+    details = next((value for key, value in trailing or () if key == _DETAILS_KEY), b"")
+    details = details if isinstance(details, bytes) else details.encode()
+    return from_status(failure.code().value[0], failure.details() or "", details)
 
 
-def from_rpc(failure: grpc.aio.AioRpcError) -> RaftschedError:
-    """Returns the exception for a failed call, chosen by ErrorInfo.reason or else by the status code."""
-    return _typed(failure.code(), failure.details() or "", _details(failure))
+def from_status(code: int, message: str, details: bytes = b"") -> RaftschedError:
+    """Returns the exception for a failed call, chosen by ErrorInfo.reason or else by the status code.
+
+    `details` is a serialized google.rpc.Status.
+    """
+    try:
+        status = status_pb2.Status.FromString(details)
+    except DecodeError:
+        status = status_pb2.Status()
+    return _typed(code, message, status.details)
 
 
 def from_refusal(refusal: job_pb2.CreateError) -> RaftschedError:
     """Returns the exception for one rejected request of a bulk call, as if that request had been sent alone."""
-    return _typed(_CODES.get(refusal.code, grpc.StatusCode.UNKNOWN), refusal.message, refusal.details)
+    return _typed(refusal.code, refusal.message, refusal.details)
 
 
-def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> RaftschedError:
+def _typed(code: int, message: str, details: Iterable[Any]) -> RaftschedError:
+    if code not in code_pb2.Code.values():
+        code = code_pb2.UNKNOWN
     info = error_details_pb2.ErrorInfo()
     violations: list[FieldViolation] = []
     for detail in details:
@@ -460,7 +488,7 @@ def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> Rafts
             detail.Unpack(bad_request)
             violations.extend(FieldViolation(item.field, item.description) for item in bad_request.field_violations)
     cls = _BY_REASON.get(info.reason) or _BY_CODE.get(code, RaftschedError)
-    if code is grpc.StatusCode.UNIMPLEMENTED and not info.reason:
+    if code == code_pb2.UNIMPLEMENTED and not info.reason:
         # gRPC itself returns this code for a method that the node's release lacks.
         needed = f"This call needs raftsched {_NEWEST_CALLS} or later on the nodes ({message})"
         return NodeTooOld(needed, metadata={"release": _NEWEST_CALLS}, code=code)
@@ -469,22 +497,9 @@ def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> Rafts
         message += _NEW_CRON_FORMS
     return cls(
         message,
-        reason=info.reason or cls.default_reason or code.name,
+        reason=info.reason or cls.default_reason or code_pb2.Code.Name(code),
         field=field,
         metadata=dict(info.metadata),
         violations=violations,
         code=code,
     )
-
-
-def _details(failure: grpc.aio.AioRpcError) -> list[Any]:
-    trailing: Any = failure.trailing_metadata()
-    for key, value in trailing or ():
-        if key == _DETAILS_KEY:
-            status = status_pb2.Status()
-            try:
-                status.ParseFromString(value if isinstance(value, bytes) else value.encode())
-            except DecodeError:
-                return []
-            return list(status.details)
-    return []

@@ -3,17 +3,15 @@
 Every later release can read these bytes.
 """
 
-import asyncio
 from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
-from raftsched.client.async_client import Client
+from raftsched.client.calls.create_together import Creation, create_together
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attach_rules
 from raftsched.client.sync import SyncClient
-from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import Job, JobSpec
 from raftsched.v1 import job_pb2
 
@@ -32,20 +30,20 @@ def unregistered_job(job: bytes) -> Job:
 
 
 def create_each(client: SyncClient, requests: Sequence[tuple[str, bytes]]) -> list[RaftschedError | None]:
-    """Registers each (request id, job) pair concurrently. Returns each job's error, or None if it was registered."""
-
-    async def create_all(calls: Client) -> list[RaftschedError | None]:
-        return await asyncio.gather(*(_create(calls, *request) for request in requests))
-
-    return client._run(create_all(client._client))
-
-
-async def _create(client: Client, request_id: str, job: bytes) -> RaftschedError | None:
+    """Registers each (request id, job) pair. Returns each job's error, or None if it was registered."""
+    creations = [_creation(*request) for request in requests]
+    outage: RaftschedError | None = None
     try:
-        request = job_pb2.CreateJobRequest(job=job_pb2.Job.FromString(job), request_id=request_id)
-        await create_on_any_release(client, client._create, request)
-    except DecodeError:
-        return InvalidField("these bytes are not a job", field="job")
+        client._run(create_together(client._client, [one for one in creations if not one.is_final]))
     except RaftschedError as error:
-        return error
-    return None
+        outage = error
+    return [None if one.job_id is not None else one.error or outage for one in creations]
+
+
+def _creation(request_id: str, job: bytes) -> Creation:
+    creation = Creation(job_pb2.CreateJobRequest(request_id=request_id))
+    try:
+        creation.request.job.CopyFrom(job_pb2.Job.FromString(job))
+    except DecodeError:
+        creation.fail(InvalidField("these bytes are not a job", field="job"))
+    return creation

@@ -11,9 +11,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
-
-import grpc
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.create_calls import BatchSender
@@ -26,11 +24,14 @@ from raftsched.client.transport.host import check_host
 from raftsched.client.transport.loop_thread import Call, LoopThread
 from raftsched.client.values import Job, JobSpec, Triggered
 
+if TYPE_CHECKING:
+    import grpc
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class _PageByPage(Client):
+class PageByPage(Client):
     """A Client whose listings yield whole pages instead of items.
 
     Each handoff from the event loop's thread to the caller costs about 50 µs, which is too much to pay per item. Pages
@@ -141,11 +142,11 @@ class SyncClient:
         namespace: str = "default",
         *,
         timeout_s: float = 30.0,
-        credentials: grpc.ChannelCredentials | None = None,
+        credentials: "grpc.ChannelCredentials | None" = None,
         caller: str | None = None,
         token: str | None = None,
     ) -> None:
-        self._client = _PageByPage(
+        self._client = PageByPage(
             addresses, namespace, timeout_s=timeout_s, credentials=credentials, caller=caller, token=token
         )
         self._timeout_s = timeout_s
@@ -304,12 +305,6 @@ class SyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
-
-    def _disconnect(self) -> None:
-        """Closes the idle connections, so that the client works on both sides of a fork."""
-        thread = self._thread
-        if thread is not None and not thread.is_inherited and not thread.is_current:
-            self._run(self._client._pool.disconnect())
 
     def _own_thread(self) -> LoopThread:
         """Returns the loop thread, starting it on first use.

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.main import main
-from raftsched.client.transport import channels
+from raftsched.client.transport import failover
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.waiting import until
 
@@ -345,7 +345,7 @@ def test_a_create_without_a_response_says_how_to_repeat_it() -> None:
 def test_without_a_cluster_the_exit_code_is_5(monkeypatch: pytest.MonkeyPatch) -> None:
     # The connection is refused at once. The timeout leaves no time for a retry, which could end in a less specific
     # error.
-    monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 1e9)
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
     code, error = CommandLine("127.0.0.1:1").failure("job", "list")
     assert (code, error["reason"]) == (5, "UNAVAILABLE")
     assert "127.0.0.1:1" in error["message"]

@@ -17,7 +17,7 @@ import grpc
 import pytest
 
 from raftsched.client import Client, ClientClosed, InvalidField, JobRunning, JobSpec, SyncClient
-from raftsched.client.transport import channels
+from raftsched.client.transport import failover
 from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
 from tests.waiting import DEADLINE_S, until
 
@@ -132,8 +132,8 @@ async def test_closing_ends_the_thread_and_calls_that_wait_and_refuses_new_ones(
 
 
 def test_closing_ends_a_call_that_is_backing_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 10 * DEADLINE_S)
-    monkeypatch.setattr(channels, "_MAX_BACKOFF_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(failover, "_MAX_BACKOFF_S", 10 * DEADLINE_S)
     client = SyncClient(["127.0.0.1:1"], timeout_s=100 * DEADLINE_S)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(client.get, 1)

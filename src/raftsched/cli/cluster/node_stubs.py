@@ -7,7 +7,7 @@ from typing import TypeVar, cast
 import grpc
 
 from raftsched.client.errors import RaftschedError, Unavailable, from_rpc
-from raftsched.client.transport.channels import more_informative
+from raftsched.client.transport.failover import more_informative
 from raftsched.client.transport.network import CHANNEL_OPTIONS
 from raftsched.client.transport.token import TokenSource
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub

@@ -1,7 +1,5 @@
 """Client methods for alerts, alert rules and notification channels."""
 
-import asyncio
-import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import timedelta
 
@@ -22,6 +20,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import as_span, assign, build, extend, member_name, set_duration, set_labels
+from raftsched.client.transport import blocking
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2
 
@@ -176,9 +175,9 @@ class AlertCalls(ClientPart):
         """
         request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
         queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)
-        deadline_s = time.monotonic() + _ATTEMPT_S + self._timeout_s
-        while time.monotonic() < deadline_s:
-            await asyncio.sleep(_POLL_INTERVAL_S)
+        deadline_s = blocking.now_s() + _ATTEMPT_S + self._timeout_s
+        while blocking.now_s() < deadline_s:
+            await blocking.sleep(_POLL_INTERVAL_S)
             listing = alert_pb2.ListAlertDeliveriesRequest(channel=name, page_size=1_000, read=self._read(False))
             for found in (await self._call(lambda stubs: stubs.alerts.ListAlertDeliveries, listing)).deliveries:
                 if found.message_id == queued.message_id and found.state != alert_pb2.DELIVERY_STATE_PENDING:

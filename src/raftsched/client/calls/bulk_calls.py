@@ -1,8 +1,6 @@
 """Client methods for bulk actions, which apply one action to everything that matches a filter."""
 
-import asyncio
 import math
-import time
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -11,7 +9,8 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, require
 from raftsched.client.messages.filters import bulk_filter, execution_filter, job_filter
-from raftsched.client.transport.channels import checked_timeout
+from raftsched.client.transport import blocking
+from raftsched.client.transport.failover import checked_timeout
 from raftsched.v1 import bulk_pb2
 
 _EXAMPLES = 10
@@ -76,13 +75,13 @@ class BulkCalls(ClientPart):
 
         If `timeout_s` passes first, the returned action is still RUNNING. Raises BulkActionNotFound.
         """
-        deadline_s, poll_s = time.monotonic() + checked_timeout(timeout_s), _FIRST_POLL_S
+        deadline_s, poll_s = blocking.now_s() + checked_timeout(timeout_s), _FIRST_POLL_S
         while True:
             action = await self.get_bulk_action(action_id, linearizable=True)
-            left_s = deadline_s - time.monotonic()
+            left_s = deadline_s - blocking.now_s()
             if action.state is not BulkState.RUNNING or left_s <= 0:
                 return action
-            await asyncio.sleep(min(poll_s, left_s))
+            await blocking.sleep(min(poll_s, left_s))
             poll_s = min(2 * poll_s, _MAX_POLL_S)
 
     def bulk_actions(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[BulkAction]:

@@ -14,12 +14,13 @@ from functools import partial
 from itertools import chain
 from typing import Any, TypeVar
 
-import grpc
 from google.protobuf.message import Message
+from google.rpc import code_pb2
 
 from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
-from raftsched.client.transport.channels import ChannelPool, error_of, final_error, more_informative
+from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import is_unknown_field
+from raftsched.client.transport.failover import NodePool, current_timeout_s, error_of, final_error, more_informative
 from raftsched.client.transport.stubs import Method, Response, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
@@ -68,7 +69,7 @@ class _Coalescer(ABC):
     `_in_flight` within `MAX_WAIT_S` and then schedules `_send`, so no request is stranded.
     """
 
-    def __init__(self, pool: ChannelPool, timeout_s: float) -> None:
+    def __init__(self, pool: NodePool, timeout_s: float) -> None:
         self._pool = pool
         self._timeout_s = timeout_s
         self._waiting: deque[_Queued] = deque()
@@ -88,7 +89,11 @@ class _Coalescer(ABC):
         """Makes the bulk call, and pairs each request with its outcome."""
 
     async def call(self, method: Method[Sent, Response], request: Sent) -> Response:
-        """Sends the request, with the same response and errors as `ChannelPool.call` would give for it alone."""
+        """Sends the request, with the same response and errors as `NodePool.call` would give for it alone."""
+        timeout_s = current_timeout_s(self._timeout_s)
+        if blocking.is_active():
+            # A blocking call has no concurrent calls on an event loop to join.
+            return await self._pool.call(method, request, timeout_s=timeout_s)
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._waiting:
             self._pool.enter_loop()
@@ -98,7 +103,7 @@ class _Coalescer(ABC):
             self._loop = loop
             self._waiting, self._in_flight, self._messages = deque(), {}, {}
         now_s = loop.time()
-        deadline_s = now_s + self._timeout_s
+        deadline_s = now_s + timeout_s
         before: RaftschedError | None = None
         if self._singly_until_s <= now_s:
             queued = _Queued(request, deadline_s, loop)
@@ -178,16 +183,15 @@ class _Coalescer(ABC):
         now_s = asyncio.get_running_loop().time
         error: RaftschedError | None = None
         try:
-            # The first request is the oldest, so it has the earliest deadline.
             await self._pool.call(
                 lambda stubs: partial(self._attempt, stubs),
                 together,
-                timeout_s=together[0].deadline_s - now_s(),
+                timeout_s=min(queued.deadline_s for queued in together) - now_s(),
                 mutates=True,
             )
         except RaftschedError as raised:
             error = raised
-            if error.code is grpc.StatusCode.UNIMPLEMENTED:
+            if error.status_code == code_pb2.UNIMPLEMENTED:
                 self._singly_until_s = now_s() + SINGLY_S
         finally:
             for queued in together:
@@ -209,7 +213,7 @@ class _Coalescer(ABC):
             return
         try:
             outcomes = await self._bulk(stubs, left, **options)
-        except grpc.aio.AioRpcError as failure:
+        except RaftschedError as failure:
             if (broken := error_of(failure, mutates=True)).retryable:
                 for queued in left:
                     queued.error = more_informative(copy.copy(broken), queued.error, mutates=True)

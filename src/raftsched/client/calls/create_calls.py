@@ -15,6 +15,7 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import (
     CatchUpPolicy,
@@ -119,7 +120,7 @@ class CreateCalls(ClientPart):
                     if full := batcher.add(spec):
                         await sender.send(full)
                     if monotonic() > yield_at_s:
-                        await asyncio.sleep(0)
+                        await blocking.sleep(0)
                         yield_at_s = monotonic() + _YIELD_INTERVAL_S
             except Exception:
                 await sender.wait()
@@ -166,12 +167,15 @@ class BatchSender:
                 sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
 
     async def send(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
-        """Waits for the previous batch, and starts this one."""
+        """Waits for the previous batch, and starts this one. Without an event loop, it also waits for this one."""
         await self.wait()
         if batch.jobs:
             batch.request_id = f"{self._key}/{self._batches}"
             self._batches += 1
-            self._in_flight = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
+            if blocking.is_active():
+                await self._create(batch)
+            else:
+                self._in_flight = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
 
     async def wait(self) -> list[int]:
         """Waits for the batch in flight, and returns the ids of all jobs so far. Raises that batch's error."""

@@ -3,24 +3,20 @@
 The *change feed* is the ordered stream of events about jobs, executions and alerts, which every node serves.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
-
-import grpc.aio
+from typing import cast
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import DeadlineExceeded, JobNotFound, Unavailable
+from raftsched.client.errors import JobNotFound, RaftschedError, Unavailable
 from raftsched.client.events import EventBatch, EventType
 from raftsched.client.messages.fields import assign, build, extend, member_name
 from raftsched.client.messages.names import id_of
-from raftsched.client.transport.channels import error_of
-from raftsched.client.transport.stubs import Metadata, Stubs
+from raftsched.client.transport import blocking
+from raftsched.client.transport.stubs import Metadata, Stream, Stubs
 from raftsched.v1 import event_pb2
 
-if TYPE_CHECKING:
-    _Stream = grpc.aio.UnaryStreamCall[event_pb2.WatchEventsRequest, event_pb2.WatchEventsResponse]
+_Stream = Stream[event_pb2.WatchEventsResponse]
 
 # Nodes send a batch at least every 5 seconds, so a stream that is silent for this long is dead.
 _SILENCE_S = 12.0
@@ -94,7 +90,7 @@ class EventCalls(ClientPart):
                     batch = await _next_batch(stream)
             finally:
                 stream.cancel()
-            await asyncio.sleep(_REOPEN_AFTER_S)
+            await blocking.sleep(_REOPEN_AFTER_S)
 
 
 async def _open(
@@ -103,35 +99,23 @@ async def _open(
     *,
     timeout: float,  # noqa: ASYNC109
     metadata: Metadata,
-) -> tuple["_Stream", event_pb2.WatchEventsResponse]:
+) -> tuple[_Stream, event_pb2.WatchEventsResponse]:
     """Opens a stream and returns it with its first batch, so that the pool can retry this like a unary call."""
-    stream = stubs.events.WatchEvents(request, metadata=metadata)
+    stream = cast("_Stream", stubs.events.WatchEvents(request, metadata=metadata))
     try:
-        async with asyncio.timeout(timeout):
-            first = await stream.read()
-    except TimeoutError:
-        raise DeadlineExceeded(code=grpc.StatusCode.DEADLINE_EXCEEDED) from None
-    if not isinstance(first, event_pb2.WatchEventsResponse):
-        raise Unavailable("the node ended the stream of events at once")
+        if (first := await stream.read(timeout)) is None:
+            raise Unavailable("the node ended the stream of events at once")
+    except BaseException:
+        stream.cancel()
+        raise
     return stream, first
 
 
-async def _next_batch(stream: "_Stream") -> event_pb2.WatchEventsResponse | None:
+async def _next_batch(stream: _Stream) -> event_pb2.WatchEventsResponse | None:
     """Returns the next batch, or None if the stream has broken and should be reopened."""
     try:
-        async with asyncio.timeout(_SILENCE_S):
-            batch = await stream.read()
-    except TimeoutError:
-        return None
-    except asyncio.CancelledError:
-        # Closing a channel raises CancelledError in its readers too. Propagate it only if this task was cancelled.
-        task = asyncio.current_task()
-        if task is not None and task.cancelling():
-            raise
-        return None
-    except grpc.aio.AioRpcError as failure:
-        error = error_of(failure, mutates=False)
-        if error.retryable or failure.code() is grpc.StatusCode.CANCELLED:
+        return await stream.read(_SILENCE_S)
+    except RaftschedError as error:
+        if error.retryable:
             return None
-        raise error from None
-    return batch if isinstance(batch, event_pb2.WatchEventsResponse) else None
+        raise

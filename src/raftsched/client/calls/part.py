@@ -12,7 +12,7 @@ from raftsched.client import tracing
 from raftsched.client.calls.coalescing import CreateCoalescer, KeyCoalescer
 from raftsched.client.errors import RaftschedError
 from raftsched.client.transport import stand_in
-from raftsched.client.transport.channels import ChannelPool
+from raftsched.client.transport.failover import NodePool, current_timeout_s
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.v1 import job_pb2
 
@@ -39,14 +39,18 @@ T = TypeVar("T")
 
 
 class ClientPart:
-    """The state and helpers that Client's mixins share. `Client.__init__` sets the attributes."""
+    """The state and helpers that Client's mixins share."""
 
-    namespace: str
-    _pool: ChannelPool
-    _timeout_s: float
-    _creates: CreateCoalescer
-    _keys: KeyCoalescer
-    _highest_index = 0
+    def __init__(self, pool: NodePool, namespace: str, timeout_s: float) -> None:
+        self.namespace = namespace
+        self._pool = pool
+        self._default_timeout_s = timeout_s
+        self._creates = CreateCoalescer(pool, timeout_s)
+        self._keys = KeyCoalescer(pool, timeout_s)
+
+    @property
+    def _timeout_s(self) -> float:
+        return current_timeout_s(self._default_timeout_s)
 
     @property
     def _index(self) -> int:
@@ -55,12 +59,12 @@ class ClientPart:
         It is neither used nor updated while an in-process test cluster is active, because that cluster has a different
         log.
         """
-        return self._highest_index if stand_in.current is None else 0
+        return self._pool.target.highest_index if stand_in.current is None else 0
 
     @_index.setter
     def _index(self, index: int) -> None:
         if stand_in.current is None:
-            self._highest_index = index
+            self._pool.target.highest_index = index
 
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)

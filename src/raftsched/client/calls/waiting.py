@@ -1,6 +1,5 @@
 """`Client.wait_result`, which polls a job until it has a result."""
 
-import asyncio
 import math
 from contextlib import suppress
 from datetime import timedelta
@@ -9,7 +8,7 @@ from typing import Protocol
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, NoResult, WaitTimeout
 from raftsched.client.messages.fields import as_span
-from raftsched.client.transport import stand_in
+from raftsched.client.transport import blocking, stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
 
 # The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.
@@ -52,15 +51,14 @@ class WaitCalls(ClientPart):
         if (local := stand_in.current) is not None:
             timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
         watch = _Watch(self, job)
-        now_s = asyncio.get_running_loop().time
-        began_s = now_s()
+        began_s = blocking.now_s()
         try:
-            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + LAST_POLL_S):
+            async with blocking.timeout(timeout_s + LAST_POLL_S):
                 while (result := await watch.poll()) is None:
-                    waited_s = now_s() - began_s
+                    waited_s = blocking.now_s() - began_s
                     if waited_s >= timeout_s:
                         raise TimeoutError
-                    await asyncio.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
+                    await blocking.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
         except TimeoutError:
             raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
         return result

@@ -1,13 +1,13 @@
 """Lets calls take a name wherever they take an id. A string is always a name, even if it consists of digits."""
 
 import copy
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
 
 from raftsched.client.calls.part import Change, ClientPart, Page
 from raftsched.client.errors import NodeTooOld
 from raftsched.client.messages.fields import assign, build
+from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import rest_of_timeout
 from raftsched.client.transport.stubs import Method, Response
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
@@ -54,7 +54,7 @@ async def change_job(
     if not isinstance(job, str):
         assign(id_message, id_field, job, id_path)
         return await send(request)
-    began_s, name_field = time.monotonic(), "job_name" if parent else "name"
+    began_s, name_field = blocking.now_s(), "job_name" if parent else "name"
     getattr(request, name_field).CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
     try:
         return await send(request)

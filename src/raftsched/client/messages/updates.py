@@ -4,7 +4,6 @@ For nodes of 0.1.0, which cannot update part of a field, the module falls back t
 """
 
 import dataclasses
-import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -15,6 +14,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import EtagMismatch, IdempotencyConflict, InvalidField, NodeTooOld
 from raftsched.client.messages.convert import job_message
 from raftsched.client.messages.convert_schedules import recurrence
+from raftsched.client.transport import blocking
 from raftsched.client.transport.delays import rest_of_timeout, stored_job, with_times
 from raftsched.client.values import JobSpec, Retention, RetryPolicy
 from raftsched.v1 import job_pb2
@@ -87,7 +87,7 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
     Nodes of 0.1.0 accept only whole fields, such as `retry` but not `retry.max_attempts`. The client then merges the
     parts into the stored job itself, guarded by the job's etag.
     """
-    began_s = time.monotonic()
+    began_s = blocking.now_s()
     try:
         return await _send(client, request)
     except NodeTooOld:

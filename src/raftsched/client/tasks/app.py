@@ -19,7 +19,7 @@ from raftsched.client.tasks.schedules import Registrar
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
-from raftsched.client.transport.tls import NO_TLS, TlsFiles
+from raftsched.client.transport.pem_files import PemFiles, Plaintext
 from raftsched.client.values import JobSpec
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ class TaskApp(Origin):
         options.
         """
         connection = self._connection()
-        if not isinstance(connection.credentials, TlsFiles) and connection.credentials is not NO_TLS:
+        if not isinstance(connection.credentials, PemFiles | Plaintext):
             # gRPC's own credentials cannot be pickled.
             connection = connection._replace(credentials=None)
         return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))

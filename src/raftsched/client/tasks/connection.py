@@ -1,103 +1,171 @@
 """The settings and the client with which an application's tasks reach the cluster."""
 
 import contextlib
+import math
 import os
-import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from datetime import timedelta
-from typing import Any, NamedTuple, TypeVar
-
-import grpc
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from raftsched.client.async_client import Client
-from raftsched.client.errors import RaftschedError
+from raftsched.client.errors import ClientClosed, InvalidField, RaftschedError
+from raftsched.client.messages.fields import as_span
 from raftsched.client.sync import SyncClient
+from raftsched.client.threadless import ThreadlessClient
+from raftsched.client.transport import stand_in
+from raftsched.client.transport.breaker import CircuitBreaker
+from raftsched.client.transport.target import Target
+
+if TYPE_CHECKING:
+    import grpc
 
 T = TypeVar("T")
 Calls = Callable[[Client], Coroutine[Any, Any, T]]
 
+# This outlasts an election, and is far below the timeouts of web servers and proxies.
+_SEND_TIMEOUT_S = 5.0
+_SEND_TIMEOUT_VARIABLE = "RAFTSCHED_SEND_TIMEOUT"
+# The timeout of the default client's other calls, as for any SyncClient.
+_TIMEOUT_S = 30.0
+
 # The stack of clients installed by `tasks_use`. The last one is in effect.
 _overrides: list[SyncClient] = []
-_own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
-
-
-def _disconnect_own_clients() -> None:
-    """Closes the idle connections of the tasks' default clients before a fork.
-
-    A preforking server may have sent jobs already, and gRPC does not work in a child that was forked while a connection
-    was open.
-    """
-    for client in list(_own_clients):
-        # A client that cannot work in this process has nothing to close, and its next call reports why.
-        with contextlib.suppress(RaftschedError):
-            client._disconnect()
-
-
-os.register_at_fork(before=_disconnect_own_clients)
 
 
 class Connection(NamedTuple):
     """The settings with which an application connects to its cluster."""
 
     addresses: tuple[str, ...]
-    credentials: grpc.ChannelCredentials | None
+    credentials: "grpc.ChannelCredentials | None"
     token: str | None
+
+
+class _Route(NamedTuple):
+    """The client and the circuit breaker through which tasks call one cluster."""
+
+    # What the route was built from: an assigned client, or the connection settings and the namespace.
+    source: object
+    client: ThreadlessClient
+    breaker: CircuitBreaker
+    # The send timeout, unless the application sets one.
+    send_timeout_s: float
 
 
 class Connected:
     """The base class of Worker that holds the connection settings, the namespace and the client of its tasks."""
 
-    def __init__(self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None) -> None:
+    def __init__(
+        self, addresses: tuple[str, ...], namespace: str, credentials: "grpc.ChannelCredentials | None"
+    ) -> None:
         self.addresses = addresses
         self.namespace = namespace
         self.credentials = credentials
         self.token: str | None = None
-        self.send_timeout: timedelta | float | None = None
+        self._send_timeout: timedelta | None = None
         self._given_client: SyncClient | None = None
-        # The default client, and the settings that it was created with. It is replaced when the settings change.
-        self._own_client: tuple[SyncClient, object] | None = None
+        # Built on first use, and replaced when its source changes. No lock is needed: if two threads race, the route
+        # that is overwritten is finalized after its last call.
+        self._route: _Route | None = None
+
+    @property
+    def send_timeout(self) -> timedelta | None:
+        """How long a send may try to reach the cluster; None for the default. It may be set to seconds too."""
+        return self._send_timeout
+
+    @send_timeout.setter
+    def send_timeout(self, timeout: timedelta | float | None) -> None:
+        span = None if timeout is None else as_span(timeout, "send_timeout")
+        if span is not None and not span:
+            raise InvalidField("must be longer than 0", field="send_timeout")
+        self._send_timeout = span
 
     @property
     def client(self) -> SyncClient:
-        """The client that sends this application's tasks. Assign a client to override it, or None to use the default.
+        """The client of this application's tasks. Assign a client to use its settings instead, or None for the default.
 
-        The default client connects on its first call and needs no closing. If it is closed anyway, a new one is
-        created.
+        The default client starts no thread, works in any forked process, and needs no closing. If it is closed anyway,
+        a new one is created.
         """
-        if _overrides:
-            return _overrides[-1]
-        if self._given_client is not None:
-            return self._given_client
-        addresses, credentials, token = connection = self._connection()
-        own, settings = self._own_client, (connection, self.namespace)
-        if own is None or own[1] != settings or own[0]._closed:
-            # No lock is needed. If two threads race, the client that is overwritten is finalized after its last call.
-            client = SyncClient(addresses, self.namespace, credentials=credentials, token=token)
-            _own_clients.add(client)
-            own = self._own_client = client, settings
-        return own[0]
+        return self._assigned_client or self._current_route().client
 
     @client.setter
     def client(self, client: SyncClient | None) -> None:
         self._given_client = client
 
-    def _send(self, calls: Calls[T]) -> T:
+    def _send(self, calls: Calls[T], request_id: str = "") -> T:
         """Makes calls that create jobs, within the send timeout and behind the circuit breaker."""
-        return self._call(calls)
+        return self._call(partial(self._guarded, calls, request_id))
 
-    async def _asend(self, calls: Calls[T]) -> T:
-        return await self._acall(calls)
+    async def _asend(self, calls: Calls[T], request_id: str = "") -> T:
+        return await self._acall(partial(self._guarded, calls, request_id))
 
     def _call(self, calls: Calls[T]) -> T:
         """Makes any other calls, such as those that wait for a result."""
-        client = self.client
-        return client._run(calls(client._client))
+        client = self._open_client()
+        return client._run(self._fork_safe(calls, client._client))
 
     async def _acall(self, calls: Calls[T]) -> T:
-        return await self.client._run_async(calls)
+        return await self._open_client()._run_async(partial(self._fork_safe, calls))
+
+    async def _guarded(self, calls: Calls[T], request_id: str, client: Client) -> T:
+        if stand_in.current is not None:
+            # An in-process test cluster has no outages, and a test must not inherit an open breaker.
+            return await calls(client)
+        route = self._current_route()
+        timeout_s = route.send_timeout_s if self._send_timeout is None else self._send_timeout.total_seconds()
+        try:
+            with route.breaker.guard(timeout_s):
+                return await calls(client)
+        except RaftschedError as error:
+            error.request_id = error.request_id or request_id
+            raise
+
+    async def _fork_safe(self, calls: Calls[T], client: Client) -> T:
+        """Makes the calls. A default client that has to use gRPC then disconnects, because a fork may follow."""
+        try:
+            return await calls(client)
+        finally:
+            if self._assigned_client is None and client._pool.target.needs_grpc:
+                await client._pool.disconnect()
+
+    @property
+    def _assigned_client(self) -> SyncClient | None:
+        return _overrides[-1] if _overrides else self._given_client
+
+    def _open_client(self) -> ThreadlessClient:
+        if (assigned := self._assigned_client) is not None and assigned._closed:
+            raise ClientClosed
+        return self._current_route().client
+
+    def _current_route(self) -> _Route:
+        assigned, route = self._assigned_client, self._route
+        source = assigned or (self._connection(), self.namespace)
+        if route is None or route.source != source or (route.client._closed and assigned is None):
+            if assigned is None:
+                client, timeout_s = self._new_client(), _SEND_TIMEOUT_S
+            else:
+                client = assigned if isinstance(assigned, ThreadlessClient) else ThreadlessClient.like(assigned)
+                timeout_s = assigned._timeout_s
+            route = self._route = _Route(source, client, CircuitBreaker(), _timeout_from_environment() or timeout_s)
+        return route
+
+    def _new_client(self) -> ThreadlessClient:
+        addresses, credentials, token = self._connection()
+        fallback = partial(SyncClient, addresses, self.namespace, credentials=credentials, token=token)
+        return ThreadlessClient(Target(addresses, credentials, token=token), self.namespace, _TIMEOUT_S, fallback)
 
     def _connection(self) -> Connection:
         return Connection(tuple(self.addresses), self.credentials, self.token)
+
+
+def _timeout_from_environment() -> float | None:
+    if not (text := os.environ.get(_SEND_TIMEOUT_VARIABLE, "").strip()):
+        return None
+    with contextlib.suppress(ValueError):
+        if 0 < (timeout_s := float(text.removesuffix("s"))) < math.inf:
+            return timeout_s
+    raise InvalidField(f"must be a number of seconds such as 2.5, not {text!r}", field=_SEND_TIMEOUT_VARIABLE)
 
 
 @contextlib.contextmanager

@@ -1,7 +1,11 @@
 """Delivers several sends together, such as those of one database transaction."""
 
+import copy
+import itertools
 from collections.abc import Sequence
 
+from raftsched.client.async_client import Client
+from raftsched.client.calls.create_together import Creation, create_together
 from raftsched.client.errors import RaftschedError
 from raftsched.client.tasks.sending import Outgoing
 
@@ -9,12 +13,53 @@ from raftsched.client.tasks.sending import Outgoing
 def deliver_together(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, RaftschedError]]:
     """Delivers the sends in order, and returns those that failed, each with its error.
 
-    A refused send does not affect the others. Each delivered send gets its `job_ids`.
+    A refused send does not affect the others. Each delivered send gets its `job_ids`. During an outage, the first call
+    takes the send timeout, and the circuit breaker then fails the remaining ones at once.
     """
+    failed: list[tuple[Outgoing, RaftschedError]] = []
+    for (_, can_share), group in itertools.groupby(sends, lambda one: (one.origin, _can_share_a_call(one))):
+        neighbours = list(group)
+        if can_share and len(neighbours) > 1:
+            failed += _deliver_in_bulk(neighbours)
+            continue
+        for outgoing in neighbours:
+            try:
+                outgoing.deliver()
+            except RaftschedError as error:
+                failed.append((outgoing, error))
+    return failed
+
+
+def _can_share_a_call(outgoing: Outgoing) -> bool:
+    """Whether the send is a single job that depends on no other. An upstream job must exist before it is named."""
+    return len(outgoing.specs) == 1 and not outgoing.specs[0].depends_on
+
+
+def _deliver_in_bulk(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, RaftschedError]]:
+    creations: dict[Outgoing, Creation] = {}
+    errors: dict[Outgoing, RaftschedError] = {}
+
+    async def create(client: Client) -> None:
+        for outgoing in sends:
+            try:
+                creations[outgoing] = Creation(outgoing._single_request(client))
+            except RaftschedError as error:
+                errors[outgoing] = error
+        await create_together(client, list(creations.values()))
+
+    outage = RaftschedError()
+    try:
+        sends[0].origin._send(create)
+    except RaftschedError as error:
+        outage = error
     failed = []
     for outgoing in sends:
-        try:
-            outgoing.deliver()
-        except RaftschedError as error:
-            failed.append((outgoing, error))
+        creation = creations.get(outgoing)
+        if creation is not None and creation.job_id is not None:
+            outgoing.job_ids = [creation.job_id]
+        else:
+            # Each send gets a copy, because each error has its own request id.
+            own = copy.copy(errors.get(outgoing) or (creation and creation.error) or outage)
+            own.request_id = outgoing.request_id
+            failed.append((outgoing, own))
     return failed

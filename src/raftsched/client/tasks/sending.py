@@ -42,11 +42,11 @@ class Outgoing:
 
     def deliver(self) -> None:
         """Registers the jobs with their application's client, and sets `job_ids`."""
-        self.job_ids = self.origin._send(self._create)
+        self.job_ids = self.origin._send(self._create, self.request_id)
 
     async def adeliver(self) -> None:
         """The awaitable form of `deliver`, for any event loop."""
-        self.job_ids = await self.origin._asend(self._create)
+        self.job_ids = await self.origin._asend(self._create, self.request_id)
 
     async def _create(self, client: Client) -> Sequence[int]:
         if len(self.specs) == 1:

@@ -1,4 +1,11 @@
 """The client's transport: addresses, connections, retries, event loop threads, and compatibility with older nodes.
 
-Start at `channels.py`. `tls.py` and `token.py` load a program's credentials, and reload them when their files change.
+Start at `failover.py`, which retries calls on other nodes. It has two kinds of connection pool:
+
+* `channels.py` uses the gRPC library, for Client and SyncClient. `host.py`, `loop_thread.py` and `greenlets.py` deal
+  with that library's threads.
+* `sockets.py` needs neither that library nor a thread, and serves tasks. Below it are `http2.py`, `framing.py`,
+  `byte_stream.py` and `blocking.py`. `breaker.py` stops its sends during an outage.
+
+`pem_files.py` and `token.py` load a program's credentials, and reload them when their files change.
 """

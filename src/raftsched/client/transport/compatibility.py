@@ -6,14 +6,13 @@ without the field if the call still makes sense. Otherwise it raises NodeTooOld,
 
 import copy
 import re
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
-import grpc.aio
 from google.protobuf.message import Message
 
-from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
+from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError
+from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.stubs import Response
 from raftsched.descriptors import is_list
 from raftsched.v1.job_pb2_comments import COMMENTS
@@ -82,16 +81,16 @@ NEW_FIELDS: dict[str, NewField] = {
 
 async def call_any_release(method: Callable[..., Awaitable[Response]], request: object, timeout_s: float) -> Response:
     """Calls a stub's method, and retries without each field that the node does not know. May raise NodeTooOld."""
-    deadline_s = time.monotonic() + timeout_s
+    deadline_s = now_s() + timeout_s
     while True:
         try:
             return await method(request, timeout=timeout_s)
-        except grpc.aio.AioRpcError as failure:
-            refusal = from_rpc(failure)
-            if not isinstance(request, Message) or not is_unknown_field(refusal):
+        except RaftschedError as error:
+            if not isinstance(request, Message) or not is_unknown_field(error):
                 raise
+            refusal = error
         request = for_older_node(request, refusal)
-        timeout_s = deadline_s - time.monotonic()
+        timeout_s = deadline_s - now_s()
 
 
 def is_unknown_field(error: RaftschedError) -> bool:
@@ -114,7 +113,7 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
                 f"needs raftsched {field.release} or later on the nodes",
                 field=path,
                 metadata={"release": field.release},
-                code=refusal.code,
+                code=refusal.status_code,
             )
         parent_message.ClearField(path.rpartition(".")[2])
     return older

@@ -5,10 +5,8 @@ node reports an idempotency conflict. The client therefore recovers the original
 created.
 """
 
-import asyncio
 import contextlib
 import copy
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -19,6 +17,7 @@ from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNo
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import set_time, span_value, time_value
 from raftsched.client.messages.task_payloads import attached_rules, has_rules
+from raftsched.client.transport import blocking
 from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.transport.stubs import Response
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -42,9 +41,7 @@ async def create_on_any_release(
     """
     if not (isinstance(request, job_pb2.CreateJobRequest) and has_rules(request.job)):
         return await _create_with_any_delays(client, send, request)
-    # Nodes have no use for the rules, and release 0.1.0 does not know their field.
-    bare = job_pb2.CreateJobRequest(job=request.job, request_id=request.request_id)
-    bare.job.ClearField("wait_reason")
+    bare = without_rules(request)
     try:
         return await _create_with_any_delays(client, send, cast("Create", bare))
     except IdempotencyConflict as conflict:
@@ -54,10 +51,17 @@ async def create_on_any_release(
     return cast("Response", job_pb2.CreateJobResponse(job=await read(job_id), existed=True))
 
 
+def without_rules(request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobRequest:
+    """Returns a copy without the task's RepeatRules. Nodes have no use for them, and 0.1.0 does not know the field."""
+    bare = job_pb2.CreateJobRequest(job=request.job, request_id=request.request_id)
+    bare.job.ClearField("wait_reason")
+    return bare
+
+
 async def _create_with_any_delays(
     client: ClientPart, send: Callable[[Create], Awaitable[Response]], request: Create
 ) -> Response:
-    began_s = time.monotonic()
+    began_s = blocking.now_s()
     try:
         return await send(request)
     except NodeTooOld as refusal:
@@ -71,7 +75,7 @@ async def _create_with_any_delays(
 async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -> AsyncIterator[None]:
     """Limits a call's follow-up requests to the rest of its timeout. Raises DeadlineExceeded."""
     try:
-        async with asyncio.timeout(began_s + client._timeout_s - time.monotonic()):
+        async with blocking.timeout(began_s + client._timeout_s - blocking.now_s()):
             yield
     except TimeoutError:
         error = DeadlineExceeded()

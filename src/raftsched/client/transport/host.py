@@ -1,7 +1,8 @@
 """Fork safety for gRPC, and checks that gRPC can work in this process at all.
 
 After a fork with an open channel, during interpreter shutdown or under eventlet, a gRPC call would hang regardless of
-its timeout. The client raises an error instead.
+its timeout. The client raises an error instead. None of this applies to the sends of tasks, which do not use the
+gRPC library (sockets.py).
 """
 
 import gc
@@ -9,17 +10,19 @@ import os
 import sys
 import time
 import weakref
-
-import grpc.aio
+from typing import TYPE_CHECKING
 
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
 from raftsched.client.transport import greenlets
 
+if TYPE_CHECKING:
+    import grpc.aio
+
 # Each live channel, with the id of the process that opened it. While any exists, gRPC depends on a background thread,
 # which a forked child lacks.
-_channels: weakref.WeakKeyDictionary[grpc.aio.Channel, int] = weakref.WeakKeyDictionary()
+_channels: weakref.WeakKeyDictionary["grpc.aio.Channel", int] = weakref.WeakKeyDictionary()
 # Channels inherited from the parent are kept forever, because finalizing the last one would wait for that thread.
-_inherited: list[grpc.aio.Channel] = []
+_inherited: list["grpc.aio.Channel"] = []
 _pid = os.getpid()
 # Whether a fork should wait for gRPC's threads to exit. It is None before the first channel, and False after a wait has
 # timed out because other code keeps the threads alive.
@@ -44,7 +47,7 @@ def _wait_for_grpc_threads() -> None:
     _notice_fork()
     if _awaits_threads is None or _inherited:
         return
-    if _channels and all(channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN for channel in list(_channels)):
+    if _channels and all(channel.get_state().name == "SHUTDOWN" for channel in list(_channels)):
         # A closed channel may be kept alive only by a reference cycle through the traceback of a failed call.
         gc.collect()
     for _ in range(round(_THREADS_END_S / _POLL_INTERVAL_S) if _awaits_threads else 0):
@@ -82,10 +85,14 @@ def _notice_fork() -> None:
 os.register_at_fork(before=_wait_for_grpc_threads, after_in_child=_notice_fork)
 
 
-def check_host() -> None:
-    """Raises ForkedWhileOpen or CannotCallHere if a gRPC call would hang here. Also patches gRPC under gevent."""
+def check_not_exiting() -> None:
     if sys.is_finalizing():
         raise CannotCallHere("the interpreter is shutting down and has stopped its threads: make the call earlier")
+
+
+def check_host() -> None:
+    """Raises ForkedWhileOpen or CannotCallHere if a gRPC call would hang here. Also patches gRPC under gevent."""
+    check_not_exiting()
     # Check again here, because uWSGI forks in C without running Python's fork hooks.
     _notice_fork()
     if _inherited:
@@ -96,7 +103,7 @@ def check_host() -> None:
         greenlets.give_grpc_a_native_thread()
 
 
-def note_channel(channel: grpc.aio.Channel) -> None:
+def note_channel(channel: "grpc.aio.Channel") -> None:
     """Records a new channel, by weak reference, so that a fork can detect it."""
     global _awaits_threads
     _channels[channel] = os.getpid()

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, TypeVar
 
 from raftsched.client.errors import CannotCallHere, ClientClosed, DeadlineExceeded
-from raftsched.client.transport import greenlets
+from raftsched.client.transport import blocking, greenlets
 
 T = TypeVar("T")
 
@@ -22,6 +22,13 @@ _PING_INTERVAL_S = 0.1
 # The loop never counts as stuck before this time, because a busy machine may delay a healthy loop.
 _MIN_STALL_TIMEOUT_S = 1.0
 _JOIN_TIMEOUT_S = 5.0
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """An event loop whose timers keep running while a test freezes the time."""
+
+    def time(self) -> float:
+        return blocking.now_s()
 
 
 class Call(Generic[T]):
@@ -120,7 +127,7 @@ class LoopThread:
         if greenlets.under_gevent():
             self._loop = _shared_loop(self._pid)
             return
-        self._loop = asyncio.new_event_loop()
+        self._loop = _Loop()
         # The thread is a daemon, so that a script that never closes its client can still exit.
         self._thread = threading.Thread(target=_serve, args=(self._loop,), name="raftsched-client", daemon=True)
         try:

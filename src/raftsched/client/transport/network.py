@@ -4,10 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Sequence
 from typing import Any
 
-import grpc
-import grpc.aio
+from google.rpc import code_pb2
 
-from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.client.errors import DeadlineExceeded, RaftschedError, Unavailable
 from raftsched.client.transport.stubs import Response
 
 # A page of jobs with payloads can exceed gRPC's default limit of 4 MiB.
@@ -46,7 +45,7 @@ CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
 
 NO_NODE_ADVICE = "check the addresses, that a node runs there, and that both sides use TLS or neither does"
 
-# These cases can be distinguished only by the text of gRPC's error message.
+# These cases can be distinguished only by the text of gRPC's error message. http2.py uses the same texts.
 _NEVER_SENT = ("failed to connect", "errors resolving", "DNS resolution failed")
 _CUT_OFF = ("RST_STREAM", "Stream removed")
 _TOO_LARGE = "status: 413"
@@ -62,23 +61,23 @@ def unreachable_error(addresses: Sequence[str], cause: RaftschedError) -> Unavai
     return Unavailable(
         f"no node responds at {', '.join(addresses)}: {NO_NODE_ADVICE} ({cause.message})",
         metadata={"cause": cause.message},
-        code=cause.code,
+        code=cause.status_code,
     )
 
 
 def translate_proxy_error(error: RaftschedError) -> RaftschedError:
     """Translates the error of a call that a proxy rejected or cut off. Returns any other error unchanged."""
-    if error.code not in (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN):
+    if error.status_code not in (code_pb2.INTERNAL, code_pb2.UNKNOWN):
         return error
     if _TOO_LARGE in error.message:
         return RaftschedError(
             "a proxy refuses this much data in one call (HTTP 413): raise its limit (client_max_body_size in nginx),"
             " or send fewer jobs at once",
             reason=error.reason,
-            code=error.code,
+            code=error.status_code,
         )
     if any(text in error.message for text in _CUT_OFF):
-        return Unavailable(error.message, code=error.code)
+        return Unavailable(error.message, code=error.status_code)
     return error
 
 
@@ -95,9 +94,6 @@ async def enforce_timeout(call: Awaitable[Response], timeout_s: float) -> Respon
         async with limit:
             return await call
     except TimeoutError:
-        nothing = grpc.aio.Metadata()
-        raise grpc.aio.AioRpcError(
-            grpc.StatusCode.DEADLINE_EXCEEDED, nothing, nothing, "gRPC did not end the call at its deadline", ""
-        ) from None
+        raise DeadlineExceeded("gRPC did not end the call at its deadline", code=code_pb2.DEADLINE_EXCEEDED) from None
     finally:
         timer.cancel()

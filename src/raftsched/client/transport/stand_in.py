@@ -6,15 +6,17 @@ While `current` is set, every new channel leads to that cluster, whatever its ad
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-import grpc.aio
+if TYPE_CHECKING:
+    import grpc.aio
 
 
 @dataclass(frozen=True, slots=True)
 class StandIn:
     """An in-process test cluster that stands in for the real nodes."""
 
-    open_channel: Callable[[], grpc.aio.Channel]
+    open_channel: Callable[[], "grpc.aio.Channel"]
     # The default timeout of `wait_result`, and the advice to append to its error when it times out.
     longest_wait_s: float
     wait_advice: str

@@ -1,27 +1,53 @@
-"""The gRPC stubs of one node, and the generic types that tie a method to its request and response."""
+"""The stubs of one node, and the generic types that tie a method to its request and response.
+
+The stubs are built from the services' descriptors, because the generated ones import the gRPC library.
+"""
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeAlias, TypeVar
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
-import grpc.aio
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
 
-from raftsched.v1.access_pb2_grpc import AccessServiceStub
-from raftsched.v1.alert_pb2_grpc import AlertServiceStub
-from raftsched.v1.apply_pb2_grpc import ApplyServiceStub
-from raftsched.v1.audit_pb2_grpc import AuditServiceStub
-from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
-from raftsched.v1.bulk_pb2_grpc import BulkServiceStub
-from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
-from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
-from raftsched.v1.dedup_pb2_grpc import DedupServiceStub
-from raftsched.v1.event_pb2_grpc import EventServiceStub
-from raftsched.v1.execution_pb2_grpc import ExecutionServiceStub
-from raftsched.v1.explain_pb2_grpc import ExplainServiceStub
-from raftsched.v1.forecast_pb2_grpc import ForecastServiceStub
-from raftsched.v1.job_pb2_grpc import JobServiceStub
-from raftsched.v1.limit_pb2_grpc import LimitServiceStub
-from raftsched.v1.queue_pb2_grpc import QueueServiceStub
-from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
+from raftsched.v1 import (
+    access_pb2,
+    alert_pb2,
+    apply_pb2,
+    audit_pb2,
+    backfill_pb2,
+    bulk_pb2,
+    calendar_pb2,
+    cluster_pb2,
+    dedup_pb2,
+    event_pb2,
+    execution_pb2,
+    explain_pb2,
+    forecast_pb2,
+    job_pb2,
+    limit_pb2,
+    queue_pb2,
+    workflow_pb2,
+)
+
+if TYPE_CHECKING:
+    from raftsched.v1.access_pb2_grpc import AccessServiceAsyncStub
+    from raftsched.v1.alert_pb2_grpc import AlertServiceAsyncStub
+    from raftsched.v1.apply_pb2_grpc import ApplyServiceAsyncStub
+    from raftsched.v1.audit_pb2_grpc import AuditServiceAsyncStub
+    from raftsched.v1.backfill_pb2_grpc import BackfillServiceAsyncStub
+    from raftsched.v1.bulk_pb2_grpc import BulkServiceAsyncStub
+    from raftsched.v1.calendar_pb2_grpc import CalendarServiceAsyncStub
+    from raftsched.v1.cluster_pb2_grpc import ClusterServiceAsyncStub
+    from raftsched.v1.dedup_pb2_grpc import DedupServiceAsyncStub
+    from raftsched.v1.event_pb2_grpc import EventServiceAsyncStub
+    from raftsched.v1.execution_pb2_grpc import ExecutionServiceAsyncStub
+    from raftsched.v1.explain_pb2_grpc import ExplainServiceAsyncStub
+    from raftsched.v1.forecast_pb2_grpc import ForecastServiceAsyncStub
+    from raftsched.v1.job_pb2_grpc import JobServiceAsyncStub
+    from raftsched.v1.limit_pb2_grpc import LimitServiceAsyncStub
+    from raftsched.v1.queue_pb2_grpc import QueueServiceAsyncStub
+    from raftsched.v1.workflow_pb2_grpc import WorkflowServiceAsyncStub
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
@@ -30,28 +56,64 @@ Response_co = TypeVar("Response_co", covariant=True)
 Metadata = tuple[tuple[str, str], ...]
 
 
+class Channel(Protocol):
+    """Creates the callables for the methods of one node. Their calls raise RaftschedError."""
+
+    def unary(self, path: str, response_type: type[Message]) -> "Rpc[Any, Any]": ...
+
+    def streaming(self, path: str, response_type: type[Message]) -> Callable[..., "Stream[Any]"]:
+        """Returns a callable that takes a request and `metadata`."""
+
+
+class Stream(Protocol[Response_co]):
+    """A call with a stream of responses."""
+
+    async def read(self, timeout_s: float) -> Response_co | None:
+        """Returns the next response, or None at the end. Raises DeadlineExceeded, or the call's error."""
+
+    def cancel(self) -> None: ...
+
+
+class _Service:
+    """The methods of the one service of a proto module, each created on first use."""
+
+    def __init__(self, channel: Channel, module: ModuleType) -> None:
+        self._channel = channel
+        (self._descriptor,) = module.DESCRIPTOR.services_by_name.values()
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_") or (method := self._descriptor.methods_by_name.get(name)) is None:
+            raise AttributeError(name)
+        create = self._channel.streaming if method.server_streaming else self._channel.unary
+        found = create(f"/{self._descriptor.full_name}/{name}", GetMessageClass(method.output_type))
+        setattr(self, name, found)
+        return found
+
+
 class Stubs:
     """The stubs of all client-facing services, on one channel."""
 
-    def __init__(self, channel: grpc.aio.Channel) -> None:
-        self.channel = channel
-        self.jobs = JobServiceStub(channel)
-        self.executions = ExecutionServiceStub(channel)
-        self.cluster = ClusterServiceStub(channel)
-        self.calendars = CalendarServiceStub(channel)
-        self.apply = ApplyServiceStub(channel)
-        self.workflows = WorkflowServiceStub(channel)
-        self.access = AccessServiceStub(channel)
-        self.audit = AuditServiceStub(channel)
-        self.bulk = BulkServiceStub(channel)
-        self.events = EventServiceStub(channel)
-        self.alerts = AlertServiceStub(channel)
-        self.queues = QueueServiceStub(channel)
-        self.explain = ExplainServiceStub(channel)
-        self.forecast = ForecastServiceStub(channel)
-        self.dedup = DedupServiceStub(channel)
-        self.limits = LimitServiceStub(channel)
-        self.backfills = BackfillServiceStub(channel)
+    def __init__(self, channel: Channel) -> None:
+        def stub(module: ModuleType) -> Any:
+            return _Service(channel, module)
+
+        self.jobs: JobServiceAsyncStub = stub(job_pb2)
+        self.executions: ExecutionServiceAsyncStub = stub(execution_pb2)
+        self.cluster: ClusterServiceAsyncStub = stub(cluster_pb2)
+        self.calendars: CalendarServiceAsyncStub = stub(calendar_pb2)
+        self.apply: ApplyServiceAsyncStub = stub(apply_pb2)
+        self.workflows: WorkflowServiceAsyncStub = stub(workflow_pb2)
+        self.access: AccessServiceAsyncStub = stub(access_pb2)
+        self.audit: AuditServiceAsyncStub = stub(audit_pb2)
+        self.bulk: BulkServiceAsyncStub = stub(bulk_pb2)
+        self.events: EventServiceAsyncStub = stub(event_pb2)
+        self.alerts: AlertServiceAsyncStub = stub(alert_pb2)
+        self.queues: QueueServiceAsyncStub = stub(queue_pb2)
+        self.explain: ExplainServiceAsyncStub = stub(explain_pb2)
+        self.forecast: ForecastServiceAsyncStub = stub(forecast_pb2)
+        self.dedup: DedupServiceAsyncStub = stub(dedup_pb2)
+        self.limits: LimitServiceAsyncStub = stub(limit_pb2)
+        self.backfills: BackfillServiceAsyncStub = stub(backfill_pb2)
 
 
 class Rpc(Protocol[Request_contra, Response_co]):

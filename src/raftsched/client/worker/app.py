@@ -22,7 +22,7 @@ from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import keep_registered
 from raftsched.client.transport.addresses import chosen_addresses
-from raftsched.client.transport.tls import TlsFiles, chosen_credentials
+from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
@@ -350,7 +350,8 @@ class Worker(TaskApp):
             self._loop, self._stopping = None, False
 
     async def _serve(self, signals: bool) -> None:
-        # The import is late because it loads gRPC, which a process that only sends jobs does not need.
+        # The imports are late because they load gRPC, which a process that only sends jobs does not need.
+        from raftsched.client.transport.tls import chosen_credentials
         from raftsched.client.worker.link import Link
 
         credentials = chosen_credentials(self.credentials)
@@ -483,7 +484,7 @@ class Worker(TaskApp):
 def _reload(credentials: "grpc.ChannelCredentials") -> None:
     """Reloads the TLS files. Open streams continue, because certificates are checked only during the handshake."""
     logger.info("SIGHUP: reading the TLS files again, if there are any")
-    if isinstance(credentials, TlsFiles):
+    if isinstance(credentials, PemFiles):
         credentials.reload()
 
 

@@ -11,7 +11,7 @@ from raftsched.cli.jobs.commands import create
 from raftsched.cli.jobs.update_command import FIELD_OF_OPTION, PART_OF_OPTION, UNSETTABLE, update
 from raftsched.cli.main import main
 from raftsched.client import JobSpec, Retention, RetryPolicy
-from raftsched.client.transport import channels
+from raftsched.client.transport import failover
 
 UPDATE_ONLY_OPTIONS = ("job_id", "etag", "unset")
 CONNECTION_OPTIONS = ("nodes", "timeout_ms", "as_json", "tls_authority", "tls_certificate", "tls_key")
@@ -109,7 +109,7 @@ def test_cron_only_options_are_refused_for_an_interval(flags: tuple[str, ...], o
 def test_a_state_is_taken_in_any_case(state: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # The connection is refused at once. The timeout leaves no time for a retry, which could end in a less specific
     # error.
-    monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 1e9)
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
     result = CliRunner().invoke(main, ["job", "list", "--state", state, "--node", "127.0.0.1:1"])
     assert result.exit_code == 5, "as far as the cluster"
     assert "no node responds" in result.stderr

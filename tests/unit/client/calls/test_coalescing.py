@@ -19,7 +19,7 @@ from raftsched.client import (
     RaftschedError,
 )
 from raftsched.client.calls import coalescing
-from raftsched.client.transport import channels
+from raftsched.client.transport import failover
 from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
 from tests.waiting import DEADLINE_S
@@ -148,7 +148,7 @@ async def test_a_timed_out_bulk_call_is_not_reported_as_a_definite_failure(
 ) -> None:
     # With 0, each create is retried singly after the bulk call fails. With 60, it has too little time left for that.
     monkeypatch.setattr(coalescing, "MAX_WAIT_S", max_wait_s)
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.05)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.05)
     async with JobsNode() as node, Client([node.address], timeout_s=0.6) as client:
         node.script.extend([hang, *[refusal(UNAVAILABLE, "NO_QUORUM")] * 50])
         errors = await create(client, "a", "b")
@@ -265,7 +265,7 @@ async def test_a_message_is_bounded_by_number_and_bytes(monkeypatch: pytest.Monk
 
 async def test_a_node_that_hangs_costs_one_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
     # The retry gets twice this timeout.
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 1.0)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 1.0)
     async with JobsNode() as node, Client([node.address]) as client:
         node.script.append(hang)
         jobs = await create(client, "a", "b")

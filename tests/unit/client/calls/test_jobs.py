@@ -32,7 +32,8 @@ from raftsched.client import (
 )
 from raftsched.client.calls import execution_calls
 from raftsched.client.messages import batches
-from raftsched.client.transport import channels
+from raftsched.client.transport import channels, failover
+from raftsched.client.transport.target import Target
 from tests.unit.client.scripted_jobs import JobsNode, hang, last, refusal
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
@@ -176,7 +177,7 @@ async def test_a_write_is_retried_with_the_same_request_id_until_a_node_applies_
 
 
 async def test_a_node_that_hangs_costs_one_attempt_not_the_whole_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", ATTEMPT_S)
     async with JobsNode() as first, JobsNode() as second:
         first.script.append(hang)
         second.script.append(hang)
@@ -187,8 +188,8 @@ async def test_a_node_that_hangs_costs_one_attempt_not_the_whole_time(monkeypatc
 
 
 async def test_a_hung_node_is_skipped_during_its_cooldown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
-    monkeypatch.setattr(channels, "_COOLDOWN_S", channels._MAX_COOLDOWN_S)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", ATTEMPT_S)
+    monkeypatch.setattr(failover, "_COOLDOWN_S", failover._MAX_COOLDOWN_S)
     async with JobsNode() as hanging, JobsNode() as healthy:
         hanging.script.extend([hang] * 100)
         async with Client([hanging.address, healthy.address]) as client:
@@ -202,7 +203,7 @@ async def test_a_thousand_concurrent_timeouts_do_not_overflow_the_cooldown() -> 
     async def silent(_request: object, **_options: float) -> None:
         raise DeadlineExceeded(code=grpc.StatusCode.DEADLINE_EXCEEDED)
 
-    pool = channels.ChannelPool(["127.0.0.1:1"])
+    pool = channels.ChannelPool(Target(["127.0.0.1:1"]))
     calls = [pool.call(lambda _stubs: silent, None, timeout_s=0.001) for _ in range(1_100)]
     assert {type(error) for error in await asyncio.gather(*calls, return_exceptions=True)} == {DeadlineExceeded}
     await pool.close()
@@ -228,7 +229,7 @@ async def test_after_the_timeout_the_last_error_is_raised_with_the_request_id(
 async def test_a_timed_out_write_is_not_reported_as_a_definite_failure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", ATTEMPT_S)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", ATTEMPT_S)
     refuse = refusal(UNAVAILABLE, "NO_QUORUM")
     async with JobsNode() as node, Client([node.address]) as client:
         with pytest.MonkeyPatch.context() as patch:

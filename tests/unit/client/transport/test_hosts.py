@@ -33,8 +33,8 @@ async def test_greenlets_share_a_client_and_run_while_it_waits(
         {before_import}
         import asyncio
         from raftsched.client import ClientClosed, SyncClient
-        from raftsched.client.transport import channels
-        channels._FIRST_ATTEMPT_S = 30
+        from raftsched.client.transport import failover
+        failover._FIRST_ATTEMPT_S = 30
         client = SyncClient()
         {after_import}
 

@@ -9,8 +9,9 @@ import pytest
 from raftsched.api.server import MIN_PING_INTERVAL_MS
 from raftsched.cli.cluster.node_stubs import cluster_stub
 from raftsched.client import Client, RaftschedError, Unavailable
-from raftsched.client.transport import channels
+from raftsched.client.transport import channels, failover
 from raftsched.client.transport.network import CHANNEL_OPTIONS
+from raftsched.client.transport.target import Target
 from raftsched.v1 import cluster_pb2
 from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.unit.client.scripted_jobs import JobsNode, hang
@@ -19,7 +20,7 @@ from tests.waiting import DEADLINE_S, eventually
 
 @pytest.fixture
 def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.3)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", 0.3)
     monkeypatch.setattr(channels, "_REPLACE_AFTER_S", 0.1)
 
 
@@ -57,7 +58,7 @@ async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monke
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
         node.script.extend([lambda _context: gate.wait(), hang])
         with monkeypatch.context() as patch:
-            patch.setattr(channels, "_FIRST_ATTEMPT_S", DEADLINE_S)
+            patch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
             slow = asyncio.create_task(client.cancel(7))
             await eventually(lambda: node.requests)
         await client.status()
@@ -71,12 +72,12 @@ async def test_a_call_in_flight_survives_the_replacement_of_its_connection(monke
 @pytest.mark.usefixtures("_short_timeouts")
 async def test_a_slow_handshake_is_not_restarted() -> None:
     async with JobsNode() as node, FaultyProxy(node.address, connect_s=0.5) as proxy:
-        pool = channels.ChannelPool([proxy.address])
+        pool = channels.ChannelPool(Target([proxy.address]))
         request = cluster_pb2.GetStatusRequest()
         with pytest.raises(Unavailable):
             await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=0.2)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(channels, "_FIRST_ATTEMPT_S", DEADLINE_S)
+            patch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
             await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=DEADLINE_S)
         await pool.close()
         assert proxy.connections == 1
@@ -90,7 +91,7 @@ async def test_attempts_get_more_time_after_a_slow_response() -> None:
         given_s.append(options["timeout"])
         await asyncio.sleep(0.25)
 
-    pool = channels.ChannelPool(["127.0.0.1:1"])
+    pool = channels.ChannelPool(Target(["127.0.0.1:1"]))
     for _ in range(2):
         await pool.call(lambda _stubs: slow, None, timeout_s=DEADLINE_S)
     await pool.close()

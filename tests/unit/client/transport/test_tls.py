@@ -7,7 +7,7 @@ import pytest
 from raftsched.api.credential_reload import grpc_credentials
 from raftsched.api.server import ApiServer
 from raftsched.client import NO_TLS, Client, InvalidField, TlsFiles
-from raftsched.client.transport import tls
+from raftsched.client.transport import pem_files, tls
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import Credentials
 from raftsched.testing import LocalCluster
@@ -18,7 +18,7 @@ from tests.unit.api.support import LocalCore
 async def test_a_client_picks_up_rotated_files_named_in_the_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(tls, "RELOAD_INTERVAL_S", 0)
+    monkeypatch.setattr(pem_files, "RELOAD_INTERVAL_S", 0)
     certs = Certs(tmp_path / "certs")
     own, renewed = certs.issue("before"), certs.issue("after")
     for name, value in variables_of(own).items():

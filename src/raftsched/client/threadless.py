@@ -1,0 +1,86 @@
+"""`ThreadlessClient`, the client of tasks. It makes each call in the caller's own thread or event loop."""
+
+import threading
+from collections.abc import Callable, Coroutine
+from functools import cached_property
+from typing import Any, Self, TypeVar
+
+from raftsched.client.async_client import Client
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import ClientClosed
+from raftsched.client.sync import PageByPage, SyncClient
+from raftsched.client.transport import blocking, stand_in
+from raftsched.client.transport.sockets import SocketPool
+from raftsched.client.transport.target import Target
+
+T = TypeVar("T")
+
+
+class ThreadlessClient(SyncClient):
+    """A SyncClient that starts no thread and does not use the gRPC library, so it works before and after any fork.
+
+    Unlike a SyncClient, it does not merge the concurrent calls of several threads into bulk calls.
+
+    Two cases still need an ordinary SyncClient, which `fallback` provides on first use: an in-process test cluster,
+    and credentials or addresses that only gRPC understands (`Target.needs_grpc`).
+    """
+
+    def __init__(self, target: Target, namespace: str, timeout_s: float, fallback: Callable[[], SyncClient]) -> None:
+        # The base class's constructor would set up gRPC and a thread, so every method that uses them is overridden.
+        self._pool = SocketPool(target)
+        self._namespace = namespace
+        self._timeout_s = timeout_s
+        self._new_fallback = fallback
+        self._closed = False
+        self._blocking_client = self._new_client()
+        # `client` is the Client of the thread's event loop. Each loop needs its own, which coalesces its creates.
+        self._of_thread = threading.local()
+
+    @classmethod
+    def like(cls, client: SyncClient) -> Self:
+        """Returns a client with the same settings. Each of the two reads what the other has written."""
+        return cls(client._client._pool.target, client.namespace, client._timeout_s, lambda: client)
+
+    @property
+    def uses_grpc(self) -> bool:
+        return stand_in.current is not None or self._pool.target.needs_grpc
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        return self._pool.addresses
+
+    @property
+    def namespace(self) -> str:
+        return self._namespace
+
+    def close(self) -> None:
+        """Closes the connections. Calling it again has no effect."""
+        self._closed = True
+        blocking.run(self._pool.close())
+        if "_fallback" in vars(self):
+            self._fallback.close()
+
+    @cached_property
+    def _fallback(self) -> SyncClient:
+        if self._closed:
+            raise ClientClosed
+        return self._new_fallback()
+
+    @property
+    def _client(self) -> PageByPage:  # type: ignore[override]
+        return self._fallback._client if self.uses_grpc else self._blocking_client
+
+    def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+        return self._fallback._run(coroutine, timeout_s) if self.uses_grpc else blocking.run(coroutine)
+
+    async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+        if self.uses_grpc:
+            return await self._fallback._run_async(call)
+        if (client := getattr(self._of_thread, "client", None)) is None:
+            client = self._of_thread.client = self._new_client()
+        return await blocking.on_loop(call(client))
+
+    def _new_client(self) -> PageByPage:
+        client = PageByPage.__new__(PageByPage)
+        ClientPart.__init__(client, self._pool, self._namespace, self._timeout_s)
+        return client

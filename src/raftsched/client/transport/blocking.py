@@ -1,0 +1,120 @@
+"""The ways in which the client's coroutines wait, on an event loop or by blocking the calling thread.
+
+The client's methods are coroutines, so that retries and failover are written once. `run` executes such a coroutine
+without an event loop: the functions of this module then block instead of suspending, and the coroutine finishes in a
+single step. Code that `run` may execute must therefore wait only through this module, and not through asyncio.
+"""
+
+import asyncio
+import contextlib
+import math
+import select
+import time
+from collections.abc import AsyncIterator, Awaitable, Coroutine
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+# Inside `run`, the earliest deadline of the enclosing `timeout` blocks, or infinity. None on an event loop.
+_deadline_s: ContextVar[float | None] = ContextVar("raftsched_blocking_deadline_s", default=None)
+# poll(2) takes its timeout as a C int of milliseconds.
+_LONGEST_WAIT_S = 3_600.0
+
+
+class _Expired(BaseException):
+    """Unwinds a blocking coroutine to its `timeout` block, as CancelledError does on an event loop."""
+
+
+def now_s() -> float:
+    """Returns the monotonic time. Unlike `time.monotonic`, it keeps running while a test freezes the time."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def is_active() -> bool:
+    """Whether the calling coroutine is executed by `run`."""
+    return _deadline_s.get() is not None
+
+
+def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Executes the coroutine in the calling thread, and returns its result."""
+    token = _deadline_s.set(math.inf)
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    finally:
+        _deadline_s.reset(token)
+    coroutine.close()
+    raise RuntimeError(f"{coroutine!r} waited through asyncio, which a blocking call cannot do")
+
+
+async def on_loop(awaitable: Awaitable[T]) -> T:
+    """Awaits without blocking, even in a task that copied its context variables from inside `run`."""
+    token = _deadline_s.set(None)
+    try:
+        return await awaitable
+    finally:
+        _deadline_s.reset(token)
+
+
+async def sleep(duration_s: float) -> None:
+    if (deadline_s := _deadline_s.get()) is None:
+        await asyncio.sleep(duration_s)
+    elif duration_s > 0:
+        time.sleep(min(duration_s, _time_left_s(deadline_s)))  # noqa: ASYNC251
+        _time_left_s(deadline_s)
+
+
+async def until_ready(descriptor: int, timeout_s: float, *, to_write: bool = False) -> None:
+    """Waits until the socket can be read or written, or `timeout_s` has passed. It may also return early."""
+    timeout_s = min(timeout_s, _LONGEST_WAIT_S)
+    if (deadline_s := _deadline_s.get()) is not None:
+        _poll(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
+        return
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    add, remove = (loop.add_writer, loop.remove_writer) if to_write else (loop.add_reader, loop.remove_reader)
+    add(descriptor, ready.set)
+    timer = loop.call_later(timeout_s, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        timer.cancel()
+        remove(descriptor)
+
+
+@contextlib.asynccontextmanager
+async def timeout(duration_s: float) -> AsyncIterator[None]:
+    """Raises TimeoutError if the block is still waiting after `duration_s`, which may be infinite."""
+    if (outer_s := _deadline_s.get()) is None:
+        async with asyncio.timeout(None if duration_s == math.inf else duration_s):
+            yield
+        return
+    own_s = now_s() + duration_s
+    token = _deadline_s.set(min(own_s, outer_s))
+    try:
+        yield
+    except _Expired:
+        if outer_s < own_s:
+            raise
+        raise TimeoutError from None
+    finally:
+        _deadline_s.reset(token)
+
+
+def _time_left_s(deadline_s: float) -> float:
+    if (left_s := deadline_s - now_s()) <= 0:
+        raise _Expired
+    return left_s
+
+
+def _poll(descriptor: int, timeout_s: float, to_write: bool) -> None:
+    # The functions are looked up at each call, because gevent and eventlet replace them with ones that let other
+    # greenlets run. eventlet removes `poll`. It is preferred because `select` fails for descriptors above 1,023.
+    if hasattr(select, "poll"):
+        poll = select.poll()
+        poll.register(descriptor, select.POLLOUT if to_write else select.POLLIN)
+        poll.poll(math.ceil(timeout_s * 1000))
+    else:
+        select.select([] if to_write else [descriptor], [descriptor] if to_write else [], [], timeout_s)

@@ -1,0 +1,78 @@
+"""The circuit breaker of sends, which keeps an outage of the cluster from occupying every thread of a web server."""
+
+import contextlib
+from collections.abc import Iterator
+
+from google.rpc import code_pb2
+
+from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.client.transport.blocking import now_s
+from raftsched.client.transport.failover import Limit, limited
+
+_PROBE_S = 1.0
+# Sends that begin this soon after a probe are probes too. A healthy cluster responds within this time, so concurrent
+# sends do not fail after it has recovered.
+_JOIN_S = 0.1
+# The pause after a failure is twice as long as the failure took, within these bounds.
+_MIN_PAUSE_S = 0.1
+_MAX_PAUSE_S = 2.0
+# A failure of this age says nothing about the cluster any more.
+_MEMORY_S = 30.0
+
+
+class CircuitBreaker:
+    """Rejects sends at once after one has failed, until a probe succeeds.
+
+    There is no background thread, so the probe is the first send after a pause. It tries each node once, for `_PROBE_S`
+    in total. Every `_MEMORY_S`, a probe gets the whole send timeout, so that a cluster that is merely slow is used
+    again.
+
+    The breaker is closed while `_failure` is None. Otherwise it rejects the sends that begin within `_rejects_s`.
+    Threads change the fields without a lock. A race admits one more probe or rejects one more send, and since all
+    states end by time, a fork in the middle of a probe cannot leave the breaker stuck.
+    """
+
+    def __init__(self) -> None:
+        # The message of the last failure, and its time.
+        self._failure: tuple[str, float] | None = None
+        # When the last send that had the whole timeout failed.
+        self._slow_probe_s = 0.0
+        self._rejects_s = (0.0, 0.0)
+
+    @contextlib.contextmanager
+    def guard(self, timeout_s: float) -> Iterator[None]:
+        """Limits each call within the block to `timeout_s`, or to a probe. Raises Unavailable instead of entering."""
+        began_s = now_s()
+        limit = self._admit(began_s, timeout_s)
+        try:
+            with limited(limit):
+                yield
+        except RaftschedError as error:
+            if error.retryable:
+                self._open(error, began_s, had_whole_timeout=limit.timeout_s == timeout_s)
+            elif error.status_code is not None:
+                # A node has refused the request, so the cluster works.
+                self._failure = None
+            raise
+        self._failure = None
+
+    def _admit(self, began_s: float, timeout_s: float) -> Limit:
+        failure = self._failure
+        if failure is None or began_s >= failure[1] + _MEMORY_S:
+            return Limit(timeout_s)
+        from_s, until_s = self._rejects_s
+        if from_s <= began_s < until_s:
+            message = f"nothing was sent, because a send failed {began_s - failure[1]:.1f} s ago: {failure[0]}"
+            raise Unavailable(message, code=code_pb2.UNAVAILABLE)
+        if began_s < self._slow_probe_s + _MEMORY_S:
+            timeout_s = min(timeout_s, _PROBE_S)
+        if began_s >= until_s:
+            self._rejects_s = (began_s + _JOIN_S, began_s + timeout_s)
+        return Limit(timeout_s, is_one_round=True)
+
+    def _open(self, error: RaftschedError, began_s: float, *, had_whole_timeout: bool) -> None:
+        ended_s = now_s()
+        self._rejects_s = (0.0, ended_s + min(max(2 * (ended_s - began_s), _MIN_PAUSE_S), _MAX_PAUSE_S))
+        if had_whole_timeout:
+            self._slow_probe_s = ended_s
+        self._failure = (error.message, ended_s)

@@ -1,0 +1,294 @@
+"""Unary calls that fail over between nodes: the part that both kinds of connection pool share.
+
+Every node accepts every call, so the client never needs to know the leader. A failed attempt is retried on the next
+healthy node until the call's timeout.
+"""
+
+import contextlib
+import logging
+import random
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import NamedTuple
+
+from google.rpc import code_pb2
+
+from raftsched.client.errors import (
+    DeadlineExceeded,
+    DisksNearlyFull,
+    InvalidField,
+    OutcomeUnknown,
+    RaftschedError,
+    Unavailable,
+)
+from raftsched.client.transport import blocking
+from raftsched.client.transport.network import unreachable_error, was_never_sent
+from raftsched.client.transport.stubs import Method, Request, Response
+from raftsched.client.transport.target import Target
+
+logger = logging.getLogger("raftsched.client.channels")
+
+_FIRST_BACKOFF_S = 0.05
+_MAX_BACKOFF_S = 1.0
+# The timeout of a call's first attempt. It doubles after each attempt that times out. A hung node must not use up the
+# whole call timeout, and a cluster that is merely slow must not be flooded with retries.
+_FIRST_ATTEMPT_S = 3.0
+# When an attempt gets nearly all of the call's remaining time (see `_next_attempt_timeout_s`), this much is reserved
+# for one more attempt.
+_LAST_ATTEMPT_S = 1.0
+# After a failure, a node is used only as a last resort for this cooldown. The cooldown doubles with each consecutive
+# timeout. When it is over, a node that timed out first gets a short probe attempt of `_PROBE_S`.
+_COOLDOWN_S = 1.0
+_MAX_COOLDOWN_S = 30.0
+_PROBE_S = 0.5
+# The cap on the count of consecutive timeouts, which is the exponent of the cooldown. Concurrent calls can produce
+# thousands, and 2.0**1024 overflows.
+_MAX_TIMEOUTS = 10
+# A call that cannot connect logs a warning after this time. It keeps trying, because the nodes may be restarting.
+_WARN_AFTER_S = 1.0
+# Ranks the errors of a call's attempts by how informative they are. An unknown outcome ranks highest, because the
+# change may have been applied, and an unreachable node lowest. Any other reason has rank 1.
+_RANKS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
+
+
+def more_informative(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
+    """Returns the more informative of two attempts' errors, or `newest` on a tie. `mutates` is set for a write."""
+    if before is None or _rank(newest, mutates) >= _rank(before, mutates):
+        return newest
+    return before
+
+
+def _rank(error: RaftschedError, mutates: bool) -> int:
+    if mutates and error.reason == DeadlineExceeded.default_reason:
+        # A change that timed out ranks like OutcomeUnknown, because the node may still apply it.
+        return _RANKS[OutcomeUnknown.default_reason]
+    return _RANKS.get(error.reason, 1)
+
+
+def _may_have_arrived(error: RaftschedError) -> bool:
+    """Whether an established connection broke. The node may then have applied the change and died before responding."""
+    return error.reason == Unavailable.default_reason and not was_never_sent(error)
+
+
+def error_of(error: RaftschedError, *, mutates: bool) -> RaftschedError:
+    """Returns the exception for one failed attempt. A write whose connection broke becomes OutcomeUnknown."""
+    if mutates and _may_have_arrived(error):
+        return OutcomeUnknown(f"{OutcomeUnknown.__doc__} {error.message}", code=error.status_code)
+    return error
+
+
+def final_error(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
+    """Returns the error to raise when the latest attempt failed with the non-retryable `error`.
+
+    That is normally `error` itself. But a node rejects a call with DisksNearlyFull regardless of whether an earlier
+    attempt was applied. If that attempt's outcome is unknown (`before`), the result is therefore OutcomeUnknown.
+    """
+    if before is None or not isinstance(error, DisksNearlyFull):
+        return error
+    if _rank(before, mutates) < _RANKS[OutcomeUnknown.default_reason]:
+        return error
+    return OutcomeUnknown(f"{before.message} {error.message}", code=before.status_code)
+
+
+class Limit(NamedTuple):
+    """Replaces a client's timeout for some calls. With `is_one_round`, each call tries every node at most once."""
+
+    timeout_s: float
+    is_one_round: bool = False
+
+
+_limit: ContextVar[Limit | None] = ContextVar("raftsched_call_limit", default=None)
+
+
+@contextlib.contextmanager
+def limited(limit: Limit) -> Iterator[None]:
+    """Applies the limit to each call that the current coroutine makes within the block."""
+    token = _limit.set(limit)
+    try:
+        yield
+    finally:
+        _limit.reset(token)
+
+
+def current_timeout_s(default_s: float) -> float:
+    """Returns the timeout of the enclosing `limited` block, or else `default_s`."""
+    return default_s if (limit := _limit.get()) is None else limit.timeout_s
+
+
+class Node:
+    """One node's address and failure history."""
+
+    __slots__ = ("address", "cooldown_until_s", "timeouts")
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        # Until this monotonic time, the node is picked only if all other nodes are cooling down too.
+        self.cooldown_until_s = 0.0
+        # The number of consecutive attempts that timed out, up to _MAX_TIMEOUTS.
+        self.timeouts = 0
+
+    def failed(self, *, timed_out: bool) -> None:
+        self.timeouts = min(self.timeouts + 1, _MAX_TIMEOUTS) if timed_out else 0
+        self.cooldown_until_s = blocking.now_s() + min(_COOLDOWN_S * 2**self.timeouts, _MAX_COOLDOWN_S)
+
+
+class NodePool(ABC):
+    """Chooses the node for each attempt of a call. A subclass makes the attempts, and owns the connections."""
+
+    def __init__(self, target: Target) -> None:
+        self.target = target
+        self._nodes = [Node(address) for address in target.addresses]
+        # Where the search for a healthy node begins. It starts at random, so that processes that start together do not
+        # all pick the same node.
+        self._next = random.randrange(len(self._nodes))
+        # A decaying maximum of recent response times. Attempts get at least twice this, which helps on slow networks.
+        self._response_time_s = 0.0
+        # Whether the current outage has been logged.
+        self._has_warned = False
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        return self.target.addresses
+
+    @abstractmethod
+    def enter_loop(self) -> None:
+        """Is called before each call. Raises if the pool cannot be used here, for example ClientClosed."""
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Closes the connections. Later calls fail with ClientClosed."""
+
+    @abstractmethod
+    async def disconnect(self) -> None:
+        """Closes the connections that no call uses. The next call reconnects."""
+
+    @abstractmethod
+    def _pick(self) -> Node:
+        """Returns the node for the next attempt."""
+
+    @abstractmethod
+    async def _attempt(
+        self, node: Node, method: Method[Request, Response], request: Request, timeout_s: float
+    ) -> Response:
+        """Calls the method on one node. Raises RaftschedError."""
+
+    async def call(
+        self,
+        method: Method[Request, Response],
+        request: Request,
+        *,
+        timeout_s: float,
+        address: str | None = None,
+        mutates: bool = False,
+        before: RaftschedError | None = None,
+        work_s: float = 0.0,
+    ) -> Response:
+        """Calls `method` on one node after another, and returns the first response within `timeout_s`.
+
+        A write must carry a request_id, because it is repeated whenever its outcome is unknown. A RaftschedError that
+        `method` itself raises is treated like the node's error. When the time is up, the most informative error of all
+        attempts is raised.
+
+        Args:
+            address: Use only this node.
+            mutates: Treat the request as a write although it has no request_id, as with a bulk request whose parts have
+                their own.
+            before: The error of earlier attempts at the same request, made outside this call.
+            work_s: Extra time for each attempt, for a large request.
+        """
+        self.enter_loop()
+        began_s = blocking.now_s()
+        deadline_s = began_s + timeout_s
+        attempt_s = max(self._first_attempt_s(timeout_s - work_s) + work_s, 2 * self._response_time_s)
+        backoff_s = _FIRST_BACKOFF_S
+        attempts = 0
+        mutates = mutates or bool(getattr(request, "request_id", ""))
+        best_error = before
+        is_one_round = (limit := _limit.get()) is not None and limit.is_one_round
+        while True:
+            node = self._pick() if address is None else self._named(address)
+            sent_s = blocking.now_s()
+            # A node that timed out before gets only a short probe. If it is picked during its cooldown, it is the last
+            # resort and gets the full time.
+            is_probe = node.timeouts and node.cooldown_until_s <= sent_s
+            limit_s = max(_PROBE_S, 2 * self._response_time_s) if is_probe else attempt_s
+            within_s = max(min(deadline_s - sent_s, limit_s), 0.001)
+            try:
+                response = await self._attempt(node, method, request, within_s)
+            except RaftschedError as failure:
+                # The traceback would tie this frame and the attempt's connection into a reference cycle.
+                error = error_of(failure, mutates=mutates).with_traceback(None)
+                if not error.retryable:
+                    raise final_error(error, best_error, mutates=mutates) from None
+                best_error = more_informative(error, best_error, mutates=mutates)
+                timed_out = error.status_code == code_pb2.DEADLINE_EXCEEDED
+                if timed_out and not is_probe:
+                    attempt_s = _next_attempt_timeout_s(attempt_s, deadline_s - blocking.now_s())
+                node.failed(timed_out=timed_out)
+            else:
+                self._note_success(node, blocking.now_s() - sent_s)
+                return response
+            attempts += 1
+            now_s = blocking.now_s()
+            wait_s = 0.0
+            # Fail over to the next node immediately, and back off only after a whole round has failed.
+            if address is not None or attempts % len(self._nodes) == 0:
+                wait_s = backoff_s * random.uniform(0.5, 1.0)
+                backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
+            if now_s + wait_s >= deadline_s or (wait_s and is_one_round):
+                tried = self.addresses if address is None else (address,)
+                raise unreachable_error(tried, best_error) if was_never_sent(best_error) else best_error
+            if wait_s and address is None and not self._has_warned and was_never_sent(best_error):
+                if now_s < began_s + _WARN_AFTER_S:
+                    wait_s = min(wait_s, began_s + _WARN_AFTER_S - now_s)
+                else:
+                    self._warn(deadline_s - now_s)
+            await blocking.sleep(wait_s)
+
+    def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
+        return _FIRST_ATTEMPT_S
+
+    def _note_success(self, node: Node, took_s: float) -> None:
+        node.timeouts = 0
+        node.cooldown_until_s = 0.0
+        self._response_time_s = max(took_s, self._response_time_s / 2)
+        self._has_warned = False
+
+    def _warn(self, left_s: float) -> None:
+        self._has_warned = True
+        logger.warning("no node responds at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
+
+    def _first_healthy(self, shift: int, step: int) -> Node:
+        """Returns the first node from `_next + shift` on that is not cooling down, and moves `_next` `step` past it.
+
+        If all are cooling down, it returns the one whose cooldown ends first.
+        """
+        now_s, nodes, start = blocking.now_s(), self._nodes, self._next
+        for offset in range(len(nodes)):
+            if (node := nodes[(start + shift + offset) % len(nodes)]).cooldown_until_s <= now_s:
+                self._next = (start + offset + step) % len(nodes)
+                return node
+        return min(nodes, key=lambda node: node.cooldown_until_s)
+
+    def _named(self, address: str) -> Node:
+        for node in self._nodes:
+            if node.address == address:
+                return node
+        raise ValueError(f"{address} is not one of {', '.join(self.addresses)}")
+
+
+def _next_attempt_timeout_s(attempt_s: float, left_s: float) -> float:
+    """Returns the timeout for the attempt after one that timed out.
+
+    It is twice as long. If only a shorter attempt could follow that, it is nearly all the remaining time instead,
+    because on a slow network one long attempt succeeds where two short ones fail.
+    """
+    return 2 * attempt_s if left_s >= 4 * attempt_s else max(2 * attempt_s, left_s - _LAST_ATTEMPT_S)
+
+
+def checked_timeout(timeout_s: float) -> float:
+    """Returns the timeout. Raises InvalidField if it is negative, not a number, or NaN, which would never expire."""
+    if not isinstance(timeout_s, int | float) or not timeout_s >= 0:
+        raise InvalidField(f"must be a number of seconds such as 30.0, not {timeout_s!r}", field="timeout_s")
+    return timeout_s

@@ -1,0 +1,74 @@
+"""Sends that are delivered together each keep their own outcome."""
+
+import asyncio
+
+import grpc
+import pytest
+
+from raftsched.client import DisksNearlyFull, NameTaken, NoQuorum, OutcomeUnknown, Outgoing, Unavailable, Worker
+from raftsched.client.calls import create_together
+from raftsched.client.tasks.delivery import deliver_together
+from raftsched.client.transport import breaker, sockets
+from tests.unit.client.scripted_jobs import JobsNode, create_error, last, refusal
+from tests.waiting import DEADLINE_S
+
+Code = grpc.StatusCode
+
+
+class Collected(list[Outgoing]):
+    send = list.append
+
+
+@pytest.fixture(autouse=True)
+def _patient_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sockets.SocketPool, "_first_attempt_s", lambda *_: DEADLINE_S)
+
+
+async def deliver(node: JobsNode, names: str) -> tuple[list[str], dict[str, type]]:
+    """Delivers a job for each letter; an upper-case one depends on the job before. Returns the jobs and the errors."""
+    app = Worker([node.address], send_timeout=DEADLINE_S)
+    sends = app.sender = Collected()
+    note = app.task(name="note")(lambda: None)
+    for before, name in zip(" " + names, names, strict=False):
+        note.using(job_name=name, request_id=name, depends_on=[before] if name.isupper() else []).send()
+    failed = await asyncio.to_thread(deliver_together, sends)
+    assert [error.request_id for _, error in failed] == [one.request_id for one in sends if one.job_ids is None]
+    assert all(node.jobs[one.job_ids[0]].name == one.request_id for one in sends if one.job_ids)
+    return [job.name for job in node.jobs.values()], {one.request_id: type(error) for one, error in failed}
+
+
+async def test_a_refused_job_costs_no_other_and_a_retryable_one_is_repeated() -> None:
+    async with JobsNode() as node:
+        node.refusals["a"] = create_error(Code.ALREADY_EXISTS, "NAME_TAKEN")
+        node.refusals["b"] = create_error(Code.UNAVAILABLE, "NO_QUORUM")
+        assert await deliver(node, "abcd") == (["c", "d", "b"], {"a": NameTaken})
+        assert [len(request.requests) for request in node.requests] == [4, 1]
+
+
+async def test_a_job_with_upstream_jobs_is_sent_after_them() -> None:
+    async with JobsNode() as node:
+        assert await deliver(node, "abCde") == ([*"abCde"], {})
+        assert [len(getattr(request, "requests", ())) for request in node.requests] == [2, 0, 2]
+
+
+async def test_a_node_without_the_bulk_call_gets_the_jobs_singly() -> None:
+    async with JobsNode() as node:
+        node.script.append(lambda context: context.abort(Code.UNIMPLEMENTED))
+        assert await deliver(node, "abc") == ([*"abc"], {})
+
+
+async def test_full_disks_do_not_hide_an_unknown_outcome() -> None:
+    async with JobsNode() as node:
+        node.refusals["a"] = create_error(Code.RESOURCE_EXHAUSTED, DisksNearlyFull.default_reason)
+        full = refusal(Code.RESOURCE_EXHAUSTED, DisksNearlyFull.default_reason)
+        node.script.extend([refusal(Code.UNAVAILABLE, "OUTCOME_UNKNOWN"), lambda _: asyncio.sleep(0), full])
+        assert await deliver(node, "ab") == (["b"], {"a": OutcomeUnknown})
+
+
+async def test_an_outage_is_waited_for_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(create_together, "BULK_REQUESTS", 2)
+    monkeypatch.setattr(breaker, "now_s", lambda: 0.0)
+    async with JobsNode() as node:
+        node.script.extend([lambda _: asyncio.sleep(0), last(refusal(Code.UNAVAILABLE, "NO_QUORUM"), monkeypatch)])
+        assert await deliver(node, "abcdeF") == ([*"ab"], dict.fromkeys("cde", NoQuorum) | {"F": Unavailable})
+        assert len(node.requests) == 2

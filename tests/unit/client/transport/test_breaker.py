@@ -1,0 +1,64 @@
+"""The circuit breaker of sends, on a fake clock."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftsched.client import InvalidField, NameTaken, NoQuorum, RaftschedError, Unavailable
+from raftsched.client.transport import breaker, failover
+
+REJECTED, PROBE, WHOLE = None, 1.0, 5.0
+
+
+@pytest.fixture
+def send(monkeypatch: pytest.MonkeyPatch):
+    """Sends at a time, and returns the timeout that the send was given. A failing send takes all of it."""
+    clock, circuit = SimpleNamespace(now_s=0.0), breaker.CircuitBreaker()
+    monkeypatch.setattr(breaker, "now_s", lambda: clock.now_s)
+
+    def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None) -> float | None:
+        clock.now_s, given_s = at_s, REJECTED
+        try:
+            with circuit.guard(WHOLE):
+                given_s = failover.current_timeout_s(0.0)
+                meanwhile()
+                if error is not None:
+                    clock.now_s = at_s + given_s
+                    raise error
+        except RaftschedError as raised:
+            assert raised is error or (type(raised) is Unavailable and "nothing was sent" in str(raised))  # noqa: PT017
+        return given_s
+
+    return send
+
+
+def test_sends_fail_at_once_until_a_probe_succeeds(send) -> None:
+    assert send(0, NoQuorum()) == WHOLE
+    assert [send(5), send(6.9), send(7, NoQuorum()), send(9.9), send(10), send(10)] == [
+        *(REJECTED, REJECTED, PROBE),
+        *(REJECTED, PROBE, WHOLE),
+    ]
+
+
+def test_only_sends_right_after_a_probe_join_it(send) -> None:
+    send(0, NoQuorum())
+    others = []
+    send(7, NoQuorum(), lambda: others.extend([send(7.5), send(7.05, NoQuorum())]))
+    assert others == [REJECTED, PROBE]
+
+
+def test_a_slow_cluster_regularly_gets_the_whole_timeout(send) -> None:
+    send(0, NoQuorum())
+    assert [send(at_s, NoQuorum()) for at_s in range(10, 80, 10)] == [PROBE, PROBE, PROBE, WHOLE, PROBE, PROBE, PROBE]
+
+
+def test_an_old_failure_rejects_nothing(send) -> None:
+    send(0, NoQuorum())
+    others = []
+    assert send(40, meanwhile=lambda: others.append(send(41))) == WHOLE
+    assert others == [WHOLE]
+
+
+def test_a_refusal_by_a_node_closes_the_breaker_and_one_by_the_client_does_not(send) -> None:
+    assert [send(0, NameTaken(code=6)), send(5, NoQuorum())] == [WHOLE, WHOLE]
+    assert [send(12, InvalidField()), send(14, NameTaken(code=6)), send(15)] == [PROBE, PROBE, WHOLE]
