@@ -9,8 +9,8 @@ from typing import Any, NoReturn, Self
 import grpc
 
 from raftsched.api.executions.worker_service import END_OF_STREAM
+from raftsched.client.transport import blocking
 from raftsched.testing.node import LocalNode
-from raftsched.testing.real_time import monotonic_s
 
 Metadata = Sequence[tuple[str, Any]]
 Serialize = Callable[[Any], bytes]
@@ -34,7 +34,7 @@ class _ServerCall:
     def __init__(self, metadata: Metadata, timeout_s: float | None, respond: Callable[[object], None]) -> None:
         self.requests: asyncio.Queue[Any] = asyncio.Queue()
         self._metadata = metadata
-        self._deadline_s = None if timeout_s is None else monotonic_s() + timeout_s
+        self._deadline_s = None if timeout_s is None else blocking.now_s() + timeout_s
         self._respond = respond
         self._end: object = _closed()
 
@@ -69,7 +69,7 @@ class _ServerCall:
         """Does nothing, because no client reads initial metadata."""
 
     def time_remaining(self) -> float | None:
-        return None if self._deadline_s is None else max(0.0, self._deadline_s - monotonic_s())
+        return None if self._deadline_s is None else max(0.0, self._deadline_s - blocking.now_s())
 
     def invocation_metadata(self) -> Metadata:
         return self._metadata

@@ -15,6 +15,7 @@ from raftsched.api.calls.validate import check_hello
 from raftsched.client.context import Context
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.messages.failure_reports import user_traceback
+from raftsched.client.transport import blocking
 from raftsched.client.worker.ack_buffer import ResultCounts
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
@@ -24,7 +25,6 @@ from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.testing.attempts import HandlerCall, HandlerFailed, Ran
 from raftsched.testing.node import LocalNode
-from raftsched.testing.real_time import monotonic_s
 from raftsched.v1 import worker_pb2
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -61,7 +61,7 @@ class _RealTimePool(RunnerPool):
     """A pool whose run timeouts ignore what a test does to `time.monotonic`."""
 
     def now_s(self) -> float:
-        return monotonic_s()
+        return blocking.now_s()
 
 
 class _LastingSession(Session):
