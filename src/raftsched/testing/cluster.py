@@ -266,7 +266,6 @@ def _time_ms(time: datetime, field: str) -> int:
 
 
 async def _start_node(directory: Path, now_ms: int) -> LocalNode:
-    with_real_time(asyncio.get_running_loop())
     return LocalNode(directory, now_ms)
 
 
