@@ -1,14 +1,16 @@
 """Encodes values of one type as JSON, so that each either decodes to an equal value or is refused.
 
 The check does not depend on the type. It decodes the JSON as the receiver will, and compares the copy with the value.
-Two differences are accepted with a warning, because the annotation asks for them:
+Three differences are accepted with a warning, because the annotation asks for them:
 
 * Where the annotation allows any value, a value arrives as plain JSON: a date as a string, and a tuple as a list.
+* Where the annotation allows any sequence, a tuple or a deque arrives as a list.
 * An instance of a subclass arrives as an instance of the annotated class.
 """
 
 import logging
 import math
+from collections import deque
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import Any
@@ -147,14 +149,14 @@ class JsonType:
     def _dump(self, value: object, *, by_alias: bool = True) -> bytes:
         return self._write(value, by_alias=by_alias, round_trip=True, warnings=False)
 
-    def _differences(self, sent: Any, arrived: Any) -> list[Difference]:
+    def _differences(self, sent: Any, arrived: Any, path: Path = ()) -> list[Difference]:
         try:
             if sent is arrived or (self._has_exact_equality and sent == arrived):
                 return []
         except (TypeError, ValueError, ArithmeticError):
             # Some part has no usable `==`. The comparison below finds which.
             pass
-        return [one for one in differences(sent, arrived) if one.kind is not Kind.NOT_COMPARABLE]
+        return [one for one in differences(sent, arrived, path) if one.kind is not Kind.NOT_COMPARABLE]
 
     def _arrives(self, value: object, encoded: bytes) -> bool:
         try:
@@ -165,8 +167,11 @@ class JsonType:
     def _is_accepted(self, difference: Difference) -> bool:
         if difference.kind is Kind.BASE_CLASS:
             return True
-        path = (*difference.path, 0) if difference.kind is Kind.ITEMS else difference.path
-        is_converted = difference.kind in (Kind.TYPE, Kind.ITEMS)
+        kind, path, sent, arrived = difference
+        if isinstance(sent, tuple | deque) and isinstance(arrived, list) and self._layout.allows_any_sequence(path):
+            return all(map(self._is_accepted, self._differences(list(sent), arrived, path)))
+        path = (*path, 0) if kind is Kind.ITEMS else path
+        is_converted = kind in (Kind.TYPE, Kind.ITEMS)
         return is_converted and self._layout.is_untyped(path) and _is_plain_json(difference)
 
     def _warn_once(self, found: list[Difference]) -> None:

@@ -1,7 +1,7 @@
 """Reads a type's Pydantic core schema: which places in a value have no type, and which keys in its JSON are unknown."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, get_origin
 
 from raftsched.client.messages.task_payloads import EVERY_ITEM, Path
 
@@ -31,11 +31,18 @@ class Layout:
 
     def is_untyped(self, path: Path) -> bool:
         """Whether the annotation allows any value at this path, as `Any` and the values of a bare `dict` do."""
+        return any(node["type"] == "any" for node in self._nodes_at(path))
+
+    def allows_any_sequence(self, path: Path) -> bool:
+        """Whether the annotation at this path is `Sequence`, whose JSON is always read as a list."""
+        return any(node.get("is_any_sequence") for node in self._nodes_at(path))
+
+    def _nodes_at(self, path: Path) -> list[_Node]:
         nodes = list(self._choices(self._root))
         for key in path:
             inside = (inner for node in nodes if (inner := _inside(node, key)) is not None)
             nodes = [choice for inner in inside for choice in self._choices(inner)]
-        return any(node["type"] == "any" for node in nodes)
+        return nodes
 
     def unknown_fields(self, tree: Any, kept: Any) -> list[Path]:
         """Returns the path of each key in the parsed JSON `tree` that decoding has dropped.
@@ -82,6 +89,8 @@ class Layout:
             inner = [one for name, one in node["choices"].items() if name == tag] or [*node["choices"].values()]
         elif kind == "chain":
             inner = node["steps"][:1]
+        elif kind == "json-or-python" and _checks_for_sequence(node["python_schema"]):
+            inner = [{**node["json_schema"], "is_any_sequence": True}]
         elif wrapped is not None:
             inner = [wrapped]
         else:
@@ -100,6 +109,12 @@ def _nodes_in(schema: object) -> Iterator[_Node]:
     if isinstance(schema, list | tuple):
         for part in schema:
             yield from _nodes_in(part)
+
+
+def _checks_for_sequence(node: _Node) -> bool:
+    """Whether the node begins with `isinstance(value, Sequence)`."""
+    checked = node.get("steps", [node])[0].get("cls")
+    return (get_origin(checked) or checked) is Sequence
 
 
 def _branches(tree: Any) -> dict[Any, Any]:

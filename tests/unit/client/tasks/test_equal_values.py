@@ -170,6 +170,8 @@ def test_values_arrive_that_are_not_equal_even_to_their_own_copy() -> None:
         (dict, {1: "a", "1": "b"}, "value"),
         (Address, {"city": "Ulm", "street": "Hafengasse"}, "value"),
         (float, 2**53 + 1, "value"),
+        (Sequence[Hidden], (Hidden(dry_run=True),), "value"),
+        (list[int] | tuple[int, ...], (1,), "value"),
         (set[str | date], {date(2026, 1, 1)}, "value"),
     ],
     ids=lambda value: repr(value)[:20],
@@ -190,6 +192,9 @@ def test_a_value_that_would_change_is_refused(annotation: Any, value: Any, place
         (dict, {1: {"b", "a"}}, {"1": ["a", "b"]}),
         (set, {date(2026, 1, 1)}, {"2026-01-01"}),
         (Cat, Kitten("Tom", 3), Cat("Tom")),
+        (Sequence[Cat] | None, (Cat("Tom"),), [Cat("Tom")]),
+        (dict[str, Sequence[Sequence[int]]], {"a": ((1,), ())}, {"a": [[1], []]}),
+        (Sequence, (date(2026, 1, 1),), ["2026-01-01"]),
     ],
 )
 def test_a_change_that_the_annotation_asks_for_is_logged_once(
@@ -199,6 +204,16 @@ def test_a_change_that_the_annotation_asks_for_is_logged_once(
     for _ in range(2):
         assert echo.arguments(echo.prepare(value).spec.payload) == {"value": arrived}
     assert caplog.text.count("annotate it with its exact type") == 1
+
+
+def test_a_tuple_for_a_sequence_is_a_valid_default_and_result() -> None:
+    @dataclass
+    class Mail:
+        copies: Sequence[str] = ()
+
+    echo = echo_of(Mail)
+    assert run(echo, echo.prepare(Mail()).spec.payload) == Mail([])
+    assert echo_of(Sequence[int])._body.codec.encode_result((1, 2)) == b"[1,2]"
 
 
 def test_fields_that_a_worker_would_refuse_are_not_sent() -> None:
