@@ -15,6 +15,8 @@ from raftsched.client.sync import SyncClient
 from raftsched.client.threadless import ThreadlessClient
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.breaker import CircuitBreaker
+from raftsched.client.transport.busy_loop import SendSlots, again_if_blocked
+from raftsched.client.transport.failover import current_timeout_s
 from raftsched.client.transport.target import Target
 
 if TYPE_CHECKING:
@@ -48,6 +50,7 @@ class _Route(NamedTuple):
     source: object
     client: ThreadlessClient
     breaker: CircuitBreaker
+    slots: SendSlots
     # The send timeout, unless the application sets one.
     send_timeout_s: float
 
@@ -98,7 +101,8 @@ class Connected:
         return self._call(partial(self._guarded, calls, request_id))
 
     async def _asend(self, calls: Calls[T], request_id: str = "") -> T:
-        return await self._acall(partial(self._guarded, calls, request_id))
+        async with self._current_route().slots.of_running_loop():
+            return await self._acall(partial(self._guarded, calls, request_id))
 
     def _call(self, calls: Calls[T]) -> T:
         """Makes any other calls, such as those that wait for a result."""
@@ -116,7 +120,7 @@ class Connected:
         timeout_s = route.send_timeout_s if self._send_timeout is None else self._send_timeout.total_seconds()
         try:
             with route.breaker.guard(timeout_s):
-                return await calls(client)
+                return await again_if_blocked(partial(calls, client), current_timeout_s(timeout_s))
         except RaftschedError as error:
             error.request_id = error.request_id or request_id
             raise
@@ -147,7 +151,8 @@ class Connected:
             else:
                 client = assigned if isinstance(assigned, ThreadlessClient) else ThreadlessClient.like(assigned)
                 timeout_s = assigned._timeout_s
-            route = self._route = _Route(source, client, CircuitBreaker(), _timeout_from_environment() or timeout_s)
+            timeout_s = _timeout_from_environment() or timeout_s
+            route = self._route = _Route(source, client, CircuitBreaker(), SendSlots(), timeout_s)
         return route
 
     def _new_client(self) -> ThreadlessClient:

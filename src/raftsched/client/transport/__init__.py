@@ -2,10 +2,11 @@
 
 Start at `failover.py`, which retries calls on other nodes. It has two kinds of connection pool:
 
-* `channels.py` uses the gRPC library, for Client and SyncClient. `host.py`, `loop_thread.py` and `greenlets.py` deal
-  with that library's threads.
+* `channels.py` uses the gRPC library, for Client and SyncClient. `host.py`, `loop_thread.py` and `greenlets.py`
+  manage that library's threads.
 * `sockets.py` needs neither that library nor a thread, and serves tasks. Below it are `http2.py`, `framing.py`,
-  `byte_stream.py` and `blocking.py`. `breaker.py` stops its sends during an outage.
+  `byte_stream.py` and `blocking.py`. `breaker.py` stops its sends during an outage, and `busy_loop.py` keeps a
+  busy event loop from passing for one.
 
 `pem_files.py` and `token.py` load a program's credentials, and reload them when their files change.
 """

@@ -57,13 +57,19 @@ class Connection:
         return self._framing.can_start
 
     @classmethod
-    async def open(cls, address: str, tls: ssl.SSLContext | None, deadline_s: float) -> "Connection":
-        """Connects to the first IP address of the host that responds. Raises Unavailable."""
+    async def open(cls, address: str, tls: ssl.SSLContext | None, deadline_s: float) -> "tuple[Connection, float]":
+        """Connects to the first IP address of the host that responds. Raises Unavailable.
+
+        Also returns the deadline, postponed by the time of the name lookup. A lookup cannot be cut short, and if it
+        counted, a slow resolver would leave no time for any call.
+        """
         host, port = host_and_port(address) or ("", 0)
+        left_s = deadline_s - blocking.now_s()
         try:
             endpoints = await resolve(host, port)
         except (OSError, UnicodeError) as error:
             raise Unavailable(f"DNS resolution failed for {address}: {error}", code=code_pb2.UNAVAILABLE) from None
+        deadline_s = blocking.now_s() + left_s
         problems: list[OSError] = []
         for tried, (family, endpoint) in enumerate(endpoints):
             # An address that stays silent must leave time for the others.
@@ -78,7 +84,7 @@ class Connection:
                 except BaseException:
                     stream.close()
                     raise
-                return connection
+                return connection, deadline_s
             except OSError as error:
                 problems.append(error)
         timed_out = any(isinstance(problem, TimeoutError) for problem in problems)

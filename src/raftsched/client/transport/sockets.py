@@ -28,7 +28,8 @@ from raftsched.client.transport.target import Target
 # A node pings a connection that has been silent for 10 s, and closes it if no acknowledgement follows. Nothing reads an
 # idle connection here, so one of that age is not used again.
 _MAX_IDLE_S = 10.0
-# The calls of one event loop use at most this many connections at once. Further calls wait.
+# The reads of one event loop use at most this many connections at once, and so do its writes. Further calls wait. The
+# limits are separate so that a send never queues behind the polls of those who wait for results.
 _CONNECTIONS_PER_LOOP = 32
 # A large request gets extra time, at this rate.
 _SLOWEST_BYTES_PER_S = 200_000
@@ -53,7 +54,7 @@ class SocketPool(NodePool):
         # Each connection with the time of its last use, oldest first.
         self._idle: deque[tuple[Connection, float]] = deque()
         self._stubs = {address: Stubs(_Channel(self, address)) for address in target.addresses}
-        # `slots` holds the thread's current event loop, and the semaphore that limits that loop's connections.
+        # `slots` holds the thread's current event loop, and that loop's semaphores for reads and for writes.
         self._of_thread = threading.local()
         self._closed = False
 
@@ -69,7 +70,8 @@ class SocketPool(NodePool):
             options["work_s"] = options.get("work_s", 0.0) + extra_s
         if blocking.is_active():
             return await super().call(method, request, timeout_s=timeout_s, **options)
-        async with self._slot(timeout_s) as left_s:
+        mutates = bool(options.get("mutates") or getattr(request, "request_id", ""))
+        async with self._slot(timeout_s, mutates) as left_s:
             return await super().call(method, request, timeout_s=left_s, **options)
 
     async def close(self) -> None:
@@ -80,12 +82,13 @@ class SocketPool(NodePool):
     async def disconnect(self) -> None:
         self._close_idle(math.inf)
 
-    async def acquire(self, address: str, deadline_s: float) -> Connection:
-        """Returns an idle connection to the node, or opens one. Raises Unavailable."""
+    async def acquire(self, address: str, timeout_s: float) -> tuple[Connection, float]:
+        """Returns an idle connection to the node, or opens one, and the call's deadline. Raises Unavailable."""
+        deadline_s = blocking.now_s() + timeout_s
         tls = self.target.tls_context()
         while (connection := self._newest_idle(address, tls)) is not None:
             if connection.is_alive():
-                return connection
+                return connection, deadline_s
             connection.close()
         return await Connection.open(address, tls, deadline_s)
 
@@ -114,12 +117,12 @@ class SocketPool(NodePool):
                 self._idle.popleft()[0].close()
 
     @contextlib.asynccontextmanager
-    async def _slot(self, timeout_s: float) -> AsyncIterator[float]:
+    async def _slot(self, timeout_s: float, mutates: bool) -> AsyncIterator[float]:
         """Waits until the running event loop may use another connection. Yields the rest of the timeout."""
         loop = asyncio.get_running_loop()
         if getattr(self._of_thread, "slots", (None,))[0] is not loop:
-            self._of_thread.slots = loop, asyncio.Semaphore(_CONNECTIONS_PER_LOOP)
-        semaphore: asyncio.Semaphore = self._of_thread.slots[1]
+            self._of_thread.slots = loop, [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)]
+        semaphore: asyncio.Semaphore = self._of_thread.slots[1][mutates]
         began_s, must_wait = blocking.now_s(), semaphore.locked()
         try:
             async with blocking.timeout(timeout_s if must_wait else math.inf):
@@ -156,8 +159,7 @@ class _Channel:
 
     def unary(self, path: str, response_type: type[Message]) -> Any:
         async def call(request: Message, *, timeout: float, metadata: Metadata) -> Message:  # noqa: ASYNC109
-            deadline_s = blocking.now_s() + timeout
-            connection = await self._pool.acquire(self._address, deadline_s)
+            connection, deadline_s = await self._pool.acquire(self._address, timeout)
             try:
                 connection.start(path, request.SerializeToString(), metadata, timeout)
                 response = await connection.read(deadline_s)
@@ -190,7 +192,7 @@ class _Stream:
         self._pool.enter_loop()
         deadline_s = blocking.now_s() + timeout_s
         if self._connection is None:
-            self._connection = await self._pool.acquire(self._address, deadline_s)
+            self._connection, deadline_s = await self._pool.acquire(self._address, timeout_s)
             self._connection.start(*self._start, math.inf)
         response = await self._connection.read(deadline_s)
         return None if response is None else _parsed(response, self._kind)

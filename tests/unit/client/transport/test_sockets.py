@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from datetime import timedelta
 from pathlib import Path
 
@@ -27,7 +27,7 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
-from raftsched.client.transport import failover, pem_files, sockets
+from raftsched.client.transport import blocking, busy_loop, failover, pem_files, sockets
 from raftsched.node.config import NodeConfig
 from raftsched.node.credentials.files import Credentials
 from tests.certificates import Certs, variables_of
@@ -182,6 +182,61 @@ async def test_concurrent_calls_of_one_event_loop_share_few_connections(monkeypa
         assert (len({one.job_id for one in sent}), len(node.requests)) == (200, 1)
         await asyncio.gather(*(app._acall(lambda client: client.get(1)) for _ in range(20)))
         assert proxy.connections == 3
+
+
+async def test_a_send_does_not_queue_behind_reads(monkeypatch) -> None:
+    monkeypatch.setattr(sockets, "_CONNECTIONS_PER_LOOP", 1)
+    async with JobsNode() as node:
+        _, note = application(node.address)
+        node.script.append(hang)
+        waiting = asyncio.create_task(note.sent(1).aresult())
+        await eventually(lambda: node.requests)
+        assert (await note.asend()).job_id == 1
+        assert not waiting.done()
+        waiting.cancel()
+
+
+@pytest.fixture
+def stall(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Returns a function that seems to block for longer than the send timeout."""
+    now_s, stalls = blocking.now_s, []
+    monkeypatch.setattr(blocking, "now_s", lambda: now_s() + sum(stalls))
+    return lambda: stalls.append(2 * DEADLINE_S)
+
+
+async def test_a_slow_name_lookup_does_not_use_up_the_timeout(send, stall, monkeypatch) -> None:
+    look_up = socket.getaddrinfo
+    async with JobsNode() as node:
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *given, **named: stall() or look_up(*given, **named))
+        assert (await send(application(node.address)[1])).job_id == 1
+        assert len(node.requests) == 1
+
+
+@pytest.mark.parametrize("recovers", [True, False])
+async def test_a_send_gets_one_more_try_after_its_event_loop_was_blocked(stall, recovers: bool) -> None:
+    def stalled(reason: str):
+        return lambda context: stall() or refusal(Code.UNAVAILABLE, reason)(context)
+
+    async with JobsNode() as node:
+        _, note = application(node.address)
+        node.script.append(stalled("OUTCOME_UNKNOWN"))
+        if recovers:
+            assert (await note.asend()).job_id == 1
+        else:
+            node.script.append(stalled("NO_QUORUM"))
+            with pytest.raises(OutcomeUnknown):
+                await note.asend()
+        assert node.requests == [node.requests[0]] * 2
+
+
+async def test_the_timeout_of_a_send_in_a_burst_begins_with_its_turn(stall, monkeypatch) -> None:
+    monkeypatch.setattr(busy_loop, "_SENDS_PER_LOOP", 2)
+    async with JobsNode() as node:
+        _, note = application(node.address)
+        node.script.extend([lambda _: asyncio.sleep(0, stall())] * 3)
+        sent = await asyncio.gather(*(note.asend() for _ in range(6)))
+        assert [one.job_id for one in sent] == [1, 2, 3, 4, 5, 6]
+        assert [len(bulk.requests) for bulk in node.requests] == [2, 2, 2]
 
 
 async def test_a_cancelled_send_closes_its_connection() -> None:
