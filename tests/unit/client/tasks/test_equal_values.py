@@ -134,7 +134,6 @@ def numbered(number: int) -> Ticket:
         (set[frozenset[str]], {frozenset("abc"), frozenset("de")}),
         (float, 2**53),
     ],
-    ids=lambda value: repr(value)[:20],
 )
 def test_a_value_arrives_equal(annotation: Any, value: Any) -> None:
     echo = echo_of(annotation)
@@ -174,7 +173,6 @@ def test_values_arrive_that_are_not_equal_even_to_their_own_copy() -> None:
         (list[int] | tuple[int, ...], (1,), "value"),
         (set[str | date], {date(2026, 1, 1)}, "value"),
     ],
-    ids=lambda value: repr(value)[:20],
 )
 def test_a_value_that_would_change_is_refused(annotation: Any, value: Any, place: str) -> None:
     echo = echo_of(annotation)
@@ -275,7 +273,6 @@ class Cash(BaseModel):
         (Picture, {"content": "", "size_bytes": 1}, None),
         (Cat | dict[str, Any], {"name": "Tom", "weeks": 3}, None),
     ],
-    ids=lambda value: repr(value)[:20],
 )
 def test_a_worker_drops_no_field_unless_its_class_says_so(annotation: Any, value: Any, unknown: str | None) -> None:
     echo, payload = echo_of(annotation), json.dumps({"value": value}).encode()
