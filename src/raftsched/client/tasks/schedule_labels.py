@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from raftsched.client.messages import convert
 from raftsched.client.values import Job, JobSpec
+from raftsched.model.limits import LABELS_MAX_COUNT
 
 PREFIX = "raftsched."
 # The application that registered the schedule. Absent if it has no name.
@@ -21,8 +22,10 @@ VOTE = f"{PREFIX}vote"
 PAUSE = f"{PREFIX}pause"
 
 VALUE_MAX_LENGTH = 200
+_DIGEST_LENGTH = 8
 # So many digests fit into one label.
-_MAX_DIGESTS = 20
+_MAX_DEFINITIONS = 20
+_MAX_TASKS = 15
 
 
 class Vote(StrEnum):
@@ -41,6 +44,10 @@ def vote_of(job: Job) -> str:
     return job.labels.get(VOTE, "").partition(" ")[0]
 
 
+def has_room_for_vote(job: Job) -> bool:
+    return VOTE in job.labels or len(job.labels) < LABELS_MAX_COUNT
+
+
 def own_labels(job: Job) -> dict[str, str]:
     """Returns those of the job's labels that this module defines."""
     return {key: job.labels[key] for key in (APPLICATION, DEFINITIONS, TASKS, VOTE) if key in job.labels}
@@ -56,16 +63,34 @@ def definitions_of(job: Job | None) -> list[str]:
 
 
 def new_labels(spec: JobSpec, stored: Job | None, application: str, tasks: Collection[str]) -> Mapping[str, str]:
-    """Returns the labels with which an application registers `spec` in place of `stored`."""
-    definitions = [*dict.fromkeys([definition(spec), *definitions_of(stored)])][:_MAX_DIGESTS]
+    """Returns the labels with which an application registers `spec` in place of `stored`.
+
+    The task's own labels come first, and then the room for a vote. The labels that do not fit after those are left out.
+    """
+    definitions = [*dict.fromkeys([definition(spec), *definitions_of(stored)])][:_MAX_DEFINITIONS]
     # The smallest digests are a sample that changes little when tasks are added or deleted.
-    labels = {DEFINITIONS: " ".join(definitions), TASKS: " ".join(sorted(tasks)[:_MAX_DIGESTS])}
-    return labels | {APPLICATION: application} if application else labels
+    labels = {DEFINITIONS: " ".join(definitions), TASKS: " ".join(sorted(tasks)[:_MAX_TASKS])}
+    if application:
+        labels[APPLICATION] = application
+    room = max(0, LABELS_MAX_COUNT - len(spec.labels or {}) - 1)
+    return dict([*labels.items()][:room])
 
 
 def task_digests(names: Iterable[str]) -> set[str]:
-    """Returns a digest of each task's package and function. Moving a task within its package keeps the digest."""
-    return {_digest(f"{package_of(name)} {name.rpartition('.')[2]}".encode()) for name in names}
+    """Returns for each task a digest of its package and function, followed by a short digest of its whole name."""
+    return {
+        _digest(f"{package_of(name)} {name.rpartition('.')[2]}".encode()) + _digest(name.encode())[:4] for name in names
+    }
+
+
+def shares_task(job: Job, tasks: Collection[str], application: str) -> bool:
+    """Whether the code that registered the job had one of the tasks with these digests.
+
+    A task may have moved within its package only if the application's name is the same. Two applications in one package
+    often both have a function such as `clean_up`.
+    """
+    length = _DIGEST_LENGTH if job.labels.get(APPLICATION, "") == application else None
+    return not {one[:length] for one in tasks}.isdisjoint(one[:length] for one in job.labels.get(TASKS, "").split())
 
 
 def package_of(task: str) -> str:
@@ -78,4 +103,4 @@ def package_of(task: str) -> str:
 
 
 def _digest(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()[:8]
+    return hashlib.sha256(content).hexdigest()[:_DIGEST_LENGTH]

@@ -193,6 +193,9 @@ class Registrar:
         self, client: Client, job: Job, vote: Vote, votes_before: Mapping[int, tuple[str, int]]
     ) -> bool:
         """Votes to change or remove the job if a vote is due, and returns whether the vote has won."""
+        if not labels.has_room_for_vote(job):
+            # No worker can object, so the worker that starts last decides.
+            return not self.rounds
         label, current = job.labels.get(labels.VOTE, ""), labels.vote_of(job)
         before, rounds = votes_before.get(job.id, (None, 0))
         rounds = rounds + 1 if label == before else 0
@@ -265,7 +268,7 @@ class Registrar:
             return True
         application = job.labels.get(labels.APPLICATION, "")
         in_package = any(f"{labels.package_of(job.name)}.".startswith(f"{one}.") for one in self._packages)
-        shares_task = not self._digests.isdisjoint(job.labels.get(labels.TASKS, "").split())
+        shares_task = labels.shares_task(job, self._digests, self._application)
         # Neither sign suffices: two applications may import the same library's tasks, or live in the same package.
         if in_package and shares_task and (application or self._application):
             return True

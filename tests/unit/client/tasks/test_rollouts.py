@@ -220,6 +220,29 @@ def test_a_renamed_application_removes_its_own_schedules_only(
     assert "wiki.a" not in caplog.text
 
 
+def test_applications_in_one_package_may_have_functions_of_the_same_name(cluster: LocalCluster) -> None:
+    for name in ("mail", "reports"):
+        application(name, {f"shop.{name}.clean_up": "often"}).register_schedules()
+    assert stored(cluster).keys() == {"shop.mail.clean_up", "shop.reports.clean_up"}
+
+
+@pytest.mark.parametrize("count", [29, 31, 32])
+def test_a_schedule_may_use_all_labels(cluster: LocalCluster, count: int) -> None:
+    own = {f"key{number}": "value" for number in range(count)}
+
+    def labelled(kind: str) -> Running:
+        app = Worker(application="shop")
+        app.task(name="shop.a", labels=own, **SETTINGS[kind])(lambda: None)
+        return Running(app)
+
+    old, new = labelled("seldom"), labelled("often")
+    run_rounds(old, new)
+    assert kinds(cluster) == {"shop.a": "often"}
+    assert cluster.client.get("shop.a").labels.items() >= own.items()
+    run_rounds(start("shop", {}))
+    assert kinds(cluster) == {}
+
+
 @pytest.mark.parametrize("is_old_0_3_0", [False, True])
 def test_a_pause_outlasts_a_rollback(cluster: LocalCluster, is_old_0_3_0: bool) -> None:
     new = application("shop", {"shop.purge": "often"})
