@@ -82,11 +82,13 @@ class Batch:
 
     They are delivered by an on_commit callback that the first send registers, so that later callbacks can read their
     job ids. If an earlier callback raises, `finish` delivers them instead. Failures are raised only by `finish`,
-    because Django would drop the callbacks after one that raises.
+    because Django would drop the callbacks after one that raises. A manual transaction gets no callback, because Django
+    would keep it until autocommit is on again.
     """
 
     def __init__(self, transaction: Transaction) -> None:
         self._connection = transaction.connection
+        self._is_manual = transaction.is_manual
         self._awaits_capture = transaction.awaits_capture
         self._sends: list[_Send] = []
         # The first `_committed` sends have counted this transaction's commit.
@@ -101,7 +103,7 @@ class Batch:
     def add(self, send: _Send) -> None:
         # A test may begin to capture callbacks at any point, so there each send needs its own.
         is_first = self._committed == len(self._sends)
-        if (is_first or self._awaits_capture) and self._connection.in_atomic_block:
+        if (is_first or self._awaits_capture) and self._connection.in_atomic_block and not self._is_manual:
             self._connection.on_commit(self._on_commit)
         self._sends.append(send)
 

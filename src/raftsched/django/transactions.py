@@ -54,7 +54,7 @@ class Transaction:
     The blocks that wrap a TestCase do not count: they never commit, and do not exist in production.
 
     Only the thread that owns the connection ends a transaction, but any thread may add a send. `lock` guards `is_open`
-    and `pending` against that race. An ended transaction never opens again.
+    and `pending` against that race. A manual transaction opens again if the database refuses to end it.
     """
 
     def __init__(self, connection: BaseDatabaseWrapper, *, is_manual: bool) -> None:
@@ -124,6 +124,12 @@ class Transaction:
         try:
             yield pending.prepare
         except BaseException:
+            if self.is_manual and commits and _is_in_sql_transaction(self.connection):
+                # The program may repeat the commit, as after SQLite's "database is locked".
+                vars(self.connection)[_TRANSACTION] = self
+                with self.lock:
+                    self.is_open, self.pending = True, pending
+                raise
             if not commits_seen:
                 pending.roll_back_to(0)
             pending.finish(may_raise=False)
@@ -140,10 +146,8 @@ def open_transactions() -> list[Transaction]:
 def untracked_transaction() -> BaseDatabaseWrapper | None:
     """Returns a connection of the caller on which SQL or the driver began a transaction that Django does not know."""
     for connection in connections.all(initialized_only=True):
-        if connection.connection is not None and connection.autocommit and not connection.in_atomic_block:
-            is_in_sqlite = connection.vendor == "sqlite" and connection.connection.in_transaction
-            if is_in_sqlite or _libpq_status(connection) in (_PQTRANS_INTRANS, _PQTRANS_INERROR):
-                return connection
+        if connection.autocommit and not connection.in_atomic_block and _is_in_sql_transaction(connection):
+            return connection
     return None
 
 
@@ -314,6 +318,13 @@ def _is_from_test(block: Atomic) -> bool:
 
 def _is_in_test(connection: BaseDatabaseWrapper) -> bool:
     return any(map(_is_from_test, connection.atomic_blocks))
+
+
+def _is_in_sql_transaction(connection: BaseDatabaseWrapper) -> bool:
+    """Whether the driver reports an open transaction. Only those of SQLite and PostgreSQL are asked."""
+    if connection.vendor == "sqlite":
+        return connection.connection is not None and bool(connection.connection.in_transaction)
+    return _libpq_status(connection) in (_PQTRANS_INTRANS, _PQTRANS_INERROR)
 
 
 def _libpq_status(connection: BaseDatabaseWrapper) -> int | None:

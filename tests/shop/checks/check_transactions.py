@@ -173,6 +173,26 @@ class Refusals(WithCluster, TransactionTestCase):
         outbox.relay().hand_over()
         assert self.shipped() == [2, 12]
 
+    def test_manual_transactions_leave_no_callbacks_behind(self):
+        with autocommit_off():
+            with transaction.atomic():
+                ship.send(1)
+            transaction.commit()
+            assert (self.shipped(), connection.run_on_commit) == ([1], [])
+
+    def test_jobs_follow_a_manual_transaction_that_outlasts_a_failed_commit(self):
+        for order, end in ((1, transaction.rollback), (2, transaction.commit)):
+            with autocommit_off():
+                Order.objects.create(id=order)
+                with transaction.atomic():
+                    ship.send(order)
+                locked = DatabaseError("database is locked")
+                with mock.patch.object(connection, "_commit", side_effect=locked), pytest.raises(DatabaseError):
+                    transaction.commit()
+                assert self.shipped() == []
+                end()
+        assert self.shipped() == [order.id for order in Order.objects.all()] == [2]
+
     def test_a_transaction_that_sql_began_is_refused(self):
         execute("BEGIN")
         self.addCleanup(execute, "ROLLBACK")
