@@ -30,6 +30,15 @@ def all_rows(database: str | None = None) -> QuerySet[OutboxRow]:
     return OutboxRow.objects.using(database or settings().outbox_database)
 
 
+def use_autocommit(database: str | None = None) -> None:
+    """Turns autocommit on for this thread's connection to the outbox, if the database's settings turn it off."""
+    connection = connections[database or settings().outbox_database]
+    if not (connection.settings_dict["AUTOCOMMIT"] or connection.in_atomic_block or connection.get_autocommit()):
+        # PostgreSQL's driver refuses the change within a transaction, which any earlier read has begun.
+        connection.commit()
+        connection.set_autocommit(True)
+
+
 class _Rows:
     """Implements the Table protocol of `outbox/table.py`. Each statement runs in autocommit mode."""
 
@@ -75,6 +84,9 @@ class _Rows:
     def discard(self, row_id: int) -> bool:
         deleted, _ = self._set_aside().filter(id=row_id).delete()
         return bool(deleted)
+
+    def use_autocommit(self) -> None:
+        use_autocommit(self._database)
 
     def rest(self) -> None:
         connection = connections[self._database]

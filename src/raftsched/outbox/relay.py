@@ -28,6 +28,7 @@ from raftsched.client.errors import (
     ForkedWhileOpen,
     InvalidField,
     JobNotFound,
+    NodeTooOld,
     PermissionDenied,
     RaftschedError,
     Unauthenticated,
@@ -128,6 +129,7 @@ class Relay:
         try:
             while not stop.wait(pause_s):
                 try:
+                    self._table.use_autocommit()
                     claimed = self._claim()
                     done = self._send(claimed)
                 except Exception as error:  # noqa: BLE001 Each driver has its own errors for a failover or a restart.
@@ -251,8 +253,9 @@ class Relay:
         timed = {row.id for row in claimed if time_limits.has_time_limits(row.job)}
         if timed:
             # The client retries a request unchanged during an outage. This read waits for the outage to end instead, so
-            # that its duration is deducted too.
-            self._client.who_am_i(linearizable=True)
+            # that its duration is deducted too. NodeTooOld also shows that a node is up.
+            with contextlib.suppress(NodeTooOld):
+                self._client.who_am_i(linearizable=True)
         jobs, expired, time_ms = [], [], now_ms()
         for row in claimed:
             job = time_limits.after_wait(row.job, row.written_ms, time_ms) if row.id in timed else row.job

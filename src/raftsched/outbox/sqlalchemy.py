@@ -201,6 +201,9 @@ class _Rows:
     def discard(self, row_id: int) -> bool:
         return bool(self._write(self._table.delete().where(self._columns.id == row_id, self._columns.due_ms.is_(None))))
 
+    def use_autocommit(self) -> None:
+        """Does nothing, because each operation has a transaction of its own."""
+
     def rest(self) -> None:
         """Does nothing, because the engine's pool manages the connections."""
 

@@ -113,6 +113,9 @@ class Table(Protocol):
     def discard(self, row_id: int) -> bool:
         """Deletes a set-aside row. Returns False if there is no such row."""
 
+    def use_autocommit(self) -> None:
+        """Makes each operation of this thread commit by itself. Only the owner of the thread's connection calls it."""
+
     def rest(self) -> None:
         """Closes the thread's database connection, after a failure or when the relay stops."""
 

@@ -47,6 +47,31 @@ class DjangosTable(RelayContract, TransactionTestCase):
             self.relay(poll=0.01).run(stop)
         assert self.cluster.sent(ship) == [{"order": 1}]
 
+    def test_a_relay_and_the_command_commit_although_the_settings_turn_autocommit_off(self):
+        connection, stop = connections["default"], threading.Event()
+        self.enterContext(mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False))
+        self.addCleanup(transaction.set_autocommit, True)
+        ship.send(1)
+        ship.send(2)
+        row_id = outbox.all_rows().first().id
+        outbox.all_rows().filter(id=row_id).update(due_ms=None)
+
+        def stop_at_delete(execute, statement, *arguments):
+            if statement.startswith("DELETE"):
+                stop.set()
+            return execute(statement, *arguments)
+
+        transaction.set_autocommit(False)
+        with connection.execute_wrapper(stop_at_delete):
+            self.relay(poll=0.01).run(stop)
+        transaction.rollback()
+        assert outbox.all_rows().count() == 1
+        transaction.rollback()
+        transaction.set_autocommit(False)
+        call_command("raftsched_outbox", "discard", row_id, stdout=io.StringIO())
+        transaction.rollback()
+        assert outbox.all_rows().count() == 0
+
 
 class InvalidNames(TransactionTestCase):
     def test_a_send_that_waits_for_the_commit_raises_at_once(self):

@@ -11,7 +11,17 @@ from unittest import mock
 
 import pytest
 
-from raftsched.client import InvalidField, JitterMode, JobSpec, PermissionDenied, RetryPolicy, Role, SyncClient, Worker
+from raftsched.client import (
+    InvalidField,
+    JitterMode,
+    JobSpec,
+    NodeTooOld,
+    PermissionDenied,
+    RetryPolicy,
+    Role,
+    SyncClient,
+    Worker,
+)
 from raftsched.outbox import Backlog, table
 from raftsched.outbox.relay import ROUND_ROWS
 from tests.shop.roles import ClusterWithRoles
@@ -237,6 +247,11 @@ class RelayContract:
             assert self.relay().hand_over() == 8
         assert len(self.cluster.jobs()) == 4
         assert ["payload" in row.error for row in self.relay().set_aside()] == [True]
+
+    def test_a_delayed_job_reaches_nodes_that_lack_who_am_i(self):
+        self.write(JobSpec("mail", delay=600))
+        with mock.patch.object(SyncClient, "who_am_i", side_effect=NodeTooOld()):
+            assert self.relay().hand_over() == 1
 
     def test_a_delayed_task_that_the_next_release_repeats_makes_no_second_job(self):
         def remind() -> None: ...

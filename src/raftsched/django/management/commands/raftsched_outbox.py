@@ -13,7 +13,7 @@ from django.db import connections
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.worker.logs import default_logging
-from raftsched.django.outbox import relay
+from raftsched.django.outbox import relay, use_autocommit
 from raftsched.outbox.relay import Relay
 
 
@@ -38,6 +38,7 @@ class Command(BaseCommand):
             with default_logging(), contextlib.suppress(KeyboardInterrupt):
                 chosen.run()
             return
+        use_autocommit(options["database"])
         try:
             for row_id in options.get("rows", ()):
                 (chosen.retry if action == "retry" else chosen.discard)(row_id)
