@@ -101,7 +101,7 @@ def _round_trip_in_child() -> int:
 
 
 def _report_round_trip(writer: Connection) -> None:
-    # A retry would hide the damage of using an inherited connection, so the child checks that it opens its own.
+    # A retry would hide the use of an inherited connection, so the child checks that it opens its own.
     inherited = _local_ports()
     job_id = round_trip()
     assert _local_ports() - inherited, "the child has used a connection of its parent"
