@@ -1,5 +1,6 @@
 """`ThreadlessClient`, the client of tasks. It makes each call in the caller's own thread or event loop."""
 
+import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from functools import cached_property
@@ -33,7 +34,7 @@ class ThreadlessClient(SyncClient):
         self._new_fallback = fallback
         self._closed = False
         self._blocking_client = self._new_client()
-        # `client` is the Client of the thread's event loop. Each loop needs its own, which coalesces its creates.
+        # The thread's latest `loop`, and its `client`. Each event loop needs its own, which coalesces its creates.
         self._of_thread = threading.local()
 
     @classmethod
@@ -76,9 +77,9 @@ class ThreadlessClient(SyncClient):
     async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         if self.uses_grpc:
             return await self._fallback._run_async(call)
-        if (client := getattr(self._of_thread, "client", None)) is None:
-            client = self._of_thread.client = self._new_client()
-        return await blocking.on_loop(call(client))
+        if getattr(self._of_thread, "loop", None) is not (loop := asyncio.get_running_loop()):
+            self._of_thread.loop, self._of_thread.client = loop, self._new_client()
+        return await blocking.on_loop(call(self._of_thread.client))
 
     def _new_client(self) -> PageByPage:
         client = PageByPage.__new__(PageByPage)

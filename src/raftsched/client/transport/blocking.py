@@ -10,7 +10,7 @@ import contextlib
 import math
 import select
 import time
-from collections.abc import AsyncIterator, Awaitable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
@@ -24,6 +24,10 @@ _LONGEST_WAIT_S = 3_600.0
 
 class _Expired(BaseException):
     """Unwinds a blocking coroutine to its `timeout` block, as CancelledError does on an event loop."""
+
+
+class _Interrupted(BaseException):
+    """Carries the application's exception from a wait to `run`, past the client's own handling of errors."""
 
 
 def now_s() -> float:
@@ -44,10 +48,30 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
+    except _Interrupted as interruption:
+        (error,) = interruption.args
+    else:
+        coroutine.close()
+        error = RuntimeError(f"{coroutine!r} waited through asyncio, which a blocking call cannot do")
     finally:
         _deadline_s.reset(token)
-    coroutine.close()
-    raise RuntimeError(f"{coroutine!r} waited through asyncio, which a blocking call cannot do")
+    raise error
+
+
+@contextlib.contextmanager
+def interruptible(*kinds: type[Exception]) -> Iterator[None]:
+    """Wraps a system call that blocks inside `run`, and during which the application's signal handlers may run.
+
+    An exception of these kinds is a handler's, and `run` raises it unchanged. The TimeoutError of an alarm would
+    otherwise pass for a node's timeout, and be retried. A handler's own calls do not count as being inside `run`.
+    """
+    token = _deadline_s.set(None)
+    try:
+        yield
+    except kinds as error:
+        raise _Interrupted(error) from None
+    finally:
+        _deadline_s.reset(token)
 
 
 async def on_loop(awaitable: Awaitable[T]) -> T:
@@ -63,7 +87,8 @@ async def sleep(duration_s: float) -> None:
     if (deadline_s := _deadline_s.get()) is None:
         await asyncio.sleep(duration_s)
     elif duration_s > 0:
-        time.sleep(min(duration_s, _time_left_s(deadline_s)))  # noqa: ASYNC251
+        with interruptible(Exception):
+            time.sleep(min(duration_s, _time_left_s(deadline_s)))  # noqa: ASYNC251
         _time_left_s(deadline_s)
 
 
@@ -71,7 +96,8 @@ async def until_ready(descriptor: int, timeout_s: float, *, to_write: bool = Fal
     """Waits until the socket can be read or written, or `timeout_s` has passed. It may also return early."""
     timeout_s = min(timeout_s, _LONGEST_WAIT_S)
     if (deadline_s := _deadline_s.get()) is not None:
-        _poll(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
+        with interruptible(Exception):
+            _poll(descriptor, min(timeout_s, _time_left_s(deadline_s)), to_write)
         return
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     add, remove = (loop.add_writer, loop.remove_writer) if to_write else (loop.add_reader, loop.remove_reader)

@@ -24,7 +24,10 @@ _READ_BYTES = 65_536
 
 async def resolve(host: str, port: int) -> list[Endpoint]:
     """Returns the host's IP addresses. The system's resolver has its own timeouts, and cannot be interrupted."""
-    if blocking.is_active() or _is_ip_address(host):
+    if blocking.is_active():
+        with blocking.interruptible(TimeoutError, InterruptedError):
+            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    elif _is_ip_address(host):
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     else:
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)

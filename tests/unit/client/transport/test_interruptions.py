@@ -1,0 +1,57 @@
+"""Signal handlers, and other event loops of the same thread, may run in the middle of a task's send."""
+
+import asyncio
+import contextlib
+import select
+import signal
+import socket
+import time
+
+import pytest
+
+from raftsched.client import Worker
+from raftsched.client.transport import blocking
+from tests.unit.client.scripted_jobs import JobsNode
+from tests.waiting import DEADLINE_S
+
+
+def note_at(address: str):
+    return Worker([address], send_timeout=DEADLINE_S).task(name="note")(lambda: None)
+
+
+@pytest.mark.parametrize("kind", [TimeoutError, InterruptedError, KeyboardInterrupt])
+@pytest.mark.parametrize(("module", "wait"), [(select, "poll"), (time, "sleep"), (socket, "getaddrinfo")])
+def test_the_error_of_a_signal_handler_ends_a_send(monkeypatch: pytest.MonkeyPatch, kind, module, wait) -> None:
+    error, was_blocking = kind("from the handler"), []
+
+    def handler(*_):
+        was_blocking.append(blocking.is_active())
+        raise error
+
+    with socket.socket() as node, contextlib.ExitStack() as stack:
+        # A port that refuses connections makes the send back off. One that stays silent makes it poll.
+        node.bind(("127.0.0.1", 0))
+        if wait == "poll":
+            node.listen()
+        note = note_at(f"127.0.0.1:{node.getsockname()[1]}")
+        stack.callback(signal.signal, signal.SIGUSR2, signal.signal(signal.SIGUSR2, handler))
+        stack.enter_context(monkeypatch.context()).setattr(
+            module, wait, lambda *_, **__: signal.raise_signal(signal.SIGUSR2)
+        )
+        with pytest.raises(kind) as raised:
+            note.send()
+    assert (raised.value, was_blocking, blocking.is_active()) == (error, [False], False)
+
+
+async def test_a_send_continues_after_its_thread_has_used_another_loop() -> None:
+    def alternate(note) -> int:
+        with contextlib.closing(asyncio.new_event_loop()) as first:
+            paused = first.create_task(note.asend())
+            first.call_soon(first.stop)
+            first.run_forever()
+            asyncio.run(note.asend())
+            return first.run_until_complete(asyncio.wait_for(paused, DEADLINE_S)).job_id
+
+    async with JobsNode() as node:
+        assert await asyncio.to_thread(alternate, note_at(node.address)) in node.jobs
+        assert len(node.jobs) == 2
