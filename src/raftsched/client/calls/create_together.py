@@ -1,9 +1,11 @@
 """Creates jobs that have separate request ids in few bulk calls, each job with an outcome of its own."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
+from raftsched.client import tracing
 from raftsched.client.calls.coalescing import BULK_BYTES, BULK_REQUESTS
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import IdempotencyConflict, RaftschedError, from_refusal
@@ -49,12 +51,13 @@ async def create_together(client: ClientPart, creations: Sequence[Creation]) -> 
         if len(together) > 1:
             request = job_pb2.BulkCreateJobsRequest(requests=[one.request for one in together])
             try:
-                await client._pool.call(
-                    lambda stubs: partial(_attempt, client, stubs, together),  # noqa: B023
-                    request,
-                    timeout_s=client._timeout_s,
-                    mutates=True,
-                )
+                with tracing.spans.call(request) if tracing.spans else nullcontext():
+                    await client._pool.call(
+                        lambda stubs: partial(_attempt, client, stubs, together),  # noqa: B023
+                        request,
+                        timeout_s=client._timeout_s,
+                        mutates=True,
+                    )
             except RaftschedError as error:
                 # Any other error refuses the bulk call as such, for example on a node of a release that lacks it. Each
                 # request then gets its own error below.

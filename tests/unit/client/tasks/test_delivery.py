@@ -4,9 +4,22 @@ import asyncio
 
 import grpc
 import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from raftsched.client import DisksNearlyFull, NameTaken, NoQuorum, OutcomeUnknown, Outgoing, Unavailable, Worker
+from raftsched.client import (
+    DisksNearlyFull,
+    NameTaken,
+    NoQuorum,
+    OutcomeUnknown,
+    Outgoing,
+    Unavailable,
+    Worker,
+    tracing,
+)
 from raftsched.client.calls import create_together
+from raftsched.client.spans import Spans
 from raftsched.client.tasks.delivery import deliver_together
 from raftsched.client.transport import breaker, sockets
 from tests.unit.client.scripted_jobs import JobsNode, create_error, last, refusal
@@ -49,6 +62,16 @@ async def test_a_job_with_upstream_jobs_is_sent_after_them() -> None:
     async with JobsNode() as node:
         assert await deliver(node, "abCde") == ([*"abCde"], {})
         assert [len(getattr(request, "requests", ())) for request in node.requests] == [2, 0, 2]
+
+
+async def test_a_bulk_call_has_a_span(monkeypatch: pytest.MonkeyPatch) -> None:
+    provider, exporter, spans = TracerProvider(), InMemorySpanExporter(), Spans(exports=False)
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    spans._tracer = provider.get_tracer("test")
+    monkeypatch.setattr(tracing, "spans", spans)
+    async with JobsNode() as node:
+        await deliver(node, "abC")
+    assert [span.name for span in exporter.get_finished_spans()] == ["BulkCreateJobs", "CreateJob"]
 
 
 async def test_a_node_without_the_bulk_call_gets_the_jobs_singly() -> None:
