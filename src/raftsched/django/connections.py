@@ -58,7 +58,7 @@ _persistent_threads_lock = threading.Lock()
 # The idempotency keys of the latest executions that were snoozed for a lost connection although their database was
 # reachable. These are not snoozed again for that reason; see `snooze_for_outage`.
 _snoozed_once: deque[str] = deque(maxlen=1_000)
-# The outages by database alias. Any attempt's thread adds one, and any new connection to the database removes it.
+# The outages by database alias. Any attempt's thread adds one, and a new connection that works removes it.
 _outages: dict[str, _Outage] = {}
 _next_warning_s: dict[str, float] = {}
 
@@ -159,7 +159,9 @@ def _snooze(connection: BaseDatabaseWrapper, error: BaseException) -> NoReturn:
 
 @receiver(connection_created)
 def _end_outage(connection: BaseDatabaseWrapper, **_: object) -> None:
-    _outages.pop(connection.alias, None)
+    # A proxy such as PgBouncer accepts connections while its database is down, so only a query shows the end.
+    if connection.alias in _outages and connection.is_usable():
+        _outages.pop(connection.alias, None)
 
 
 def _opened() -> list[BaseDatabaseWrapper]:
@@ -180,14 +182,25 @@ def _is_lost(connection: BaseDatabaseWrapper) -> bool:
 def _reconnect(connection: BaseDatabaseWrapper) -> Exception | None:
     """Replaces the connection with a new one. Returns the error if the database is unreachable."""
     _close(connection)
+    check_pool = getattr(getattr(connection, "pool", None), "check", None)
     try:
         # After a database restart, psycopg's pool is full of dead connections, which `check` discards.
-        if check_pool := getattr(getattr(connection, "pool", None), "check", None):
+        if check_pool:
             check_pool()
         connection.ensure_connection()
     except Error as error:
-        return error
+        return (_error_without_pool(connection) if check_pool else None) or error
     return None if connection.is_usable() else OperationalError("a new connection was closed at once")
+
+
+def _error_without_pool(connection: BaseDatabaseWrapper) -> Exception | None:
+    """Connects directly, and returns the error if that fails. A pool reports only a timeout, whatever the cause."""
+    try:
+        with connection.wrap_database_errors:
+            connection.Database.connect(**connection.get_connection_params()).close()  # type: ignore[attr-defined]
+    except Error as error:
+        return error
+    return None
 
 
 def _warn_rate_limited(alias: str, reason: str) -> None:

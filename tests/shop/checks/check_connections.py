@@ -69,6 +69,20 @@ class Connections(TransactionTestCase):
         middleware._outages["archive"].began_s -= middleware.MAX_OUTAGE_S
         self.assert_three_failures()
 
+    def test_a_proxy_that_accepts_connections_and_fails_queries_does_not_end_an_outage(self):
+        self.begin_outage()
+        outage = middleware._outages["archive"]
+        self.replace_archive("sqlite3", NAME=f"{self.empty_directory}/archive")
+        with mock.patch.multiple(connections["archive"], vendor="postgresql", is_usable=lambda: False):
+            assert ([one.snoozed for one in self.cluster.advance(4)], mails) == ([True] * 2, ["sent"])
+            assert outage is middleware._outages["archive"]
+
+    def test_a_pool_does_not_hide_why_it_cannot_connect(self):
+        self.replace_archive("postgresql", NAME="archive", HOST=self.empty_directory)
+        pool = mock.Mock(**{"getconn.side_effect": connections["archive"].Database.OperationalError("timed out")})
+        with mock.patch.object(type(connections["archive"]), "pool", pool):
+            assert self.empty_directory in str(middleware._reconnect(connections["archive"]))
+
     def test_an_outage_of_long_ago_does_not_shorten_the_next(self):
         self.begin_outage()
         outage = middleware._outages["archive"]
