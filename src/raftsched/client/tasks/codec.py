@@ -18,7 +18,7 @@ from pydantic import (
     TypeAdapter,
     ValidationError,
 )
-from pydantic_core import PydanticSerializationError, core_schema
+from pydantic_core import PydanticSerializationError, SchemaError, core_schema
 
 from raftsched.client.context import Context
 from raftsched.client.errors import FieldViolation, InvalidField
@@ -58,10 +58,13 @@ class Codec:
         }
         # Whether a parameter's type contains a class with fields, which Pydantic lets drop unknown keys.
         self._has_fields = False
-        for field, (annotation, _) in fields.items():
+        for field, (annotation, is_required) in fields.items():
             if annotation is Context:
                 raise InvalidField(f"{name} cannot be sent a Context; call current_context() in it", field=field)
-            self._has_fields |= Layout(self._adapter(annotation, field).core_schema).has_fields
+            layout = Layout(self._adapter(annotation, field).core_schema)
+            if is_required and layout.has_default:
+                raise InvalidField(f"write the default in the signature of {name}, and not in a Field", field=field)
+            self._has_fields |= layout.has_fields
         self._result = JsonType(self._adapter(hints.get("return", Any), "result"), f"the result of {name}")
         arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
         self._arguments = JsonType(arguments, f"an argument of {name}")
@@ -162,8 +165,8 @@ class Codec:
             wrapped: Any = Annotated[Any, GetPydanticSchema(lambda _, handler: handler.generate_schema(annotation))]
             adapter = TypeAdapter(wrapped, config=ConfigDict(**_LOSSLESS))  # type: ignore[typeddict-item]
             adapter.rebuild(raise_errors=True)
-        except (PydanticUserError, NameError) as error:
-            why = str(error).partition("\n")[0].partition(". Set `arbitrary")[0]
+        except (PydanticUserError, SchemaError, NameError, TypeError) as error:
+            why = str(error).replace(":\n ", ":").partition("\n")[0].partition(". Set `arbitrary")[0]
             raise InvalidField(
                 f"{self._name} needs a type that can travel as JSON, such as a dataclass or an id: {why}", field=field
             ) from None
@@ -173,7 +176,7 @@ class Codec:
 def _hints(function: Callable[..., Any], name: str) -> dict[str, Any]:
     try:
         return typing.get_type_hints(function, include_extras=True)
-    except NameError as error:
+    except (NameError, AttributeError, SyntaxError, TypeError) as error:
         raise InvalidField(
             f"the annotations of {name} are needed at run time, so import or define them in its module: {error}",
             field="function",

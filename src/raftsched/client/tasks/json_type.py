@@ -11,11 +11,12 @@ Three differences are accepted with a warning, because the annotation asks for t
 import logging
 import math
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
-from pydantic import TypeAdapter, ValidationError
+from pydantic import BaseModel, TypeAdapter, ValidationError
 from pydantic_core import PydanticSerializationError, from_json, to_json, to_jsonable_python
 
 from raftsched.client.messages.task_payloads import EVERY_ITEM, Path, with_sorted_sets
@@ -57,7 +58,9 @@ class JsonType:
         self._layout = layout = Layout(adapter.core_schema)
         # These run for every send or execution, so they are Pydantic's compiled functions, without TypeAdapter's layer.
         self.validate = adapter.validator.validate_python
-        self.read = adapter.validator.validate_json
+        self.read: Callable[[bytes], Any] = adapter.validator.validate_json
+        if BaseModel in layout.classes:
+            self.read = partial(_without_bare_models, self.read)
         self._write = adapter.serializer.to_json
         self._may_have_sets = not layout.kinds.isdisjoint(_SET_KINDS)
         # Validation turns an `Iterable` into an iterator, which is empty once it has been written.
@@ -178,6 +181,20 @@ class JsonType:
         if found and not self._has_warned:
             self._has_warned = True
             logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
+
+
+def _without_bare_models(read: Callable[[bytes], Any], encoded: bytes) -> Any:
+    """Decodes a value. Raises ValidationError if Pydantic has made an instance of BaseModel itself, which is unusable.
+
+    The annotation alone is no reason to refuse a task, because `BaseModel | None` can carry None.
+    """
+    value = read(encoded)
+    for key, branch in value.items() if isinstance(value, dict) else [(None, value)]:
+        if any(type(part) is BaseModel for part in parts(branch)):
+            why = ValueError("BaseModel has no fields; annotate the value with its own class")
+            found: Any = {"type": "value_error", "loc": () if key is None else (str(key),), "ctx": {"error": why}}
+            raise ValidationError.from_exception_data("BaseModel", [found])
+    return value
 
 
 def _is_loss(difference: Difference) -> bool:

@@ -28,6 +28,8 @@ class Layout:
         self.kinds = frozenset(node["type"] for node in nodes)
         self.classes = {node["cls"] for node in nodes if node["type"] in ("model", "dataclass")}
         self.has_fields = not self.kinds.isdisjoint(_OBJECT_KINDS)
+        # Whether the type as a whole has a default, as `Annotated[int, Field(default=5)]` does.
+        self.has_default = (schema["schema"] if schema["type"] == "definitions" else schema)["type"] == "default"
 
     def is_untyped(self, path: Path) -> bool:
         """Whether the annotation allows any value at this path, as `Any` and the values of a bare `dict` do."""

@@ -92,6 +92,34 @@ def test_a_wrong_argument_fails_at_send(annotation: Any, value: Any, place: str)
     assert refused.value.field == place
 
 
+@pytest.mark.parametrize(
+    ("annotation", "field"),
+    [
+        (Annotated[int, Field(default=5)], "value"),
+        (Annotated[list[Order], Field(default_factory=list)], "value"),
+        (Annotated[str, Field(pattern="(?=a)")], "value"),
+        (Annotated[int | str, Field(discriminator="kind")], "value"),
+        ("list[", "function"),
+        ("int.missing", "function"),
+    ],
+)
+def test_an_invalid_annotation_raises_a_typed_error(annotation: Any, field: str) -> None:
+    with pytest.raises(InvalidField) as raised:
+        echo_of(annotation).check()
+    assert raised.value.field == field
+
+
+def test_a_model_needs_its_own_class_as_the_annotation() -> None:
+    task = echo_of(list[BaseModel])
+    assert run(task, task.prepare([]).spec.payload) == []
+    with pytest.raises(InvalidField, match=r"value: .*its own class"):
+        task.prepare([Order(orderId=1)])
+    with pytest.raises(PlainFailure, match="its own class"):
+        task.arguments(b'{"value": [{}]}')
+    with pytest.raises(PlainFailure, match="its own class"):
+        task._body.codec.encode_result([Order(orderId=1)])
+
+
 def test_a_call_that_does_not_fit_the_parameters_fails_at_send() -> None:
     with pytest.raises(InvalidField, match="missing a required argument: 'user'"):
         in_thread.send()
