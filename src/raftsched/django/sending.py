@@ -14,7 +14,12 @@ from raftsched.django.deferred import defer, waiting_send
 from raftsched.django.models import OutboxRow
 from raftsched.django.outbox import all_rows
 from raftsched.django.settings import settings
-from raftsched.django.transactions import Transaction, open_transactions, untracked_transaction
+from raftsched.django.transactions import (
+    Transaction,
+    disconnected_without_autocommit,
+    open_transactions,
+    untracked_transaction,
+)
 from raftsched.outbox.table import check_payload, new_rows
 
 _SEND_AT_ONCE = "To send at once, whatever becomes of the transaction, use task.using(sender=DirectSender())."
@@ -59,6 +64,9 @@ def _take(outgoing: Outgoing) -> bool:
             f" for its commit: use transaction.atomic(). {_SEND_AT_ONCE}"
         )
     transactions = open_transactions()
+    for connection in disconnected_without_autocommit():
+        if all(one.connection.alias != connection.alias for one in transactions):
+            _require_outbox_in(connection.alias)
     if not settings().outbox:
         return _defer(outgoing, transactions)
     # A row that is written now shares the fate of the transaction on the caller's own connection, and of no other.
@@ -91,9 +99,17 @@ def _require_observable(transaction: Transaction) -> None:
             f"this process was forked inside a transaction of the database {alias!r}, and will not see its commit:"
             f" fork outside transaction.atomic(). {_SEND_AT_ONCE}"
         )
-    # With autocommit off, a send after the program's last commit would wait for ever, and nobody would notice. Django
-    # refuses `on_commit` there too. A row in the outbox is like any other write, which the program knows to commit.
-    if not transaction.is_in_block and not (settings().outbox and alias == settings().outbox_database):
+    if not transaction.is_in_block:
+        _require_outbox_in(alias)
+
+
+def _require_outbox_in(alias: str) -> None:
+    """Refuses a send outside an open atomic block of a database with autocommit off, unless it has the outbox.
+
+    A send after the program's last commit would wait for ever, and nobody would notice. Django refuses `on_commit`
+    there too. A row in the outbox is like any other write, which the program knows to commit.
+    """
+    if not (settings().outbox and alias == settings().outbox_database):
         raise CannotCallHere(
             f"autocommit is off for the database {alias!r}: send inside transaction.atomic(using={alias!r}), and the"
             f" job waits for the next commit. {_SEND_AT_ONCE}"

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Protocol
 
-from django.db import connections
+from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import Atomic, get_connection
 
@@ -63,6 +63,7 @@ class Transaction:
         # The number of atomic blocks at the beginning, including the transaction's own.
         self.depth = len(connection.atomic_blocks)
         self.pid = os.getpid()
+        self._thread_id = threading.get_ident()
         self.lock = threading.Lock()
         self.is_open = True
         # None until the first send, and after the end.
@@ -73,7 +74,17 @@ class Transaction:
     @property
     def is_in_block(self) -> bool:
         """Whether the application is inside `atomic()`. That is false only in a manual transaction."""
-        return not all(map(_is_from_test, self.connection.atomic_blocks))
+        return _is_in_block(self.connection)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the transaction covers a caller that has it in its context.
+
+        With AUTOCOMMIT off in the settings, any query begins a transaction. One at import time must not cover all the
+        requests or tasks that the process later runs in other threads.
+        """
+        is_implicit = not (self.connection.settings_dict["AUTOCOMMIT"] or self.is_in_block)
+        return not is_implicit or self._thread_id == threading.get_ident()
 
     @property
     def awaits_capture(self) -> bool:
@@ -140,7 +151,21 @@ class Transaction:
 def open_transactions() -> list[Transaction]:
     """Returns the transactions around the caller: those of its connections, and those that its context inherited."""
     own = filter(None, map(_transaction_of, connections.all(initialized_only=True)))
-    return [transaction for transaction in dict.fromkeys((*_begun.get(), *own)) if transaction.is_open]
+    inherited = (transaction for transaction in _begun.get() if transaction.is_inherited)
+    return [transaction for transaction in dict.fromkeys((*inherited, *own)) if transaction.is_open]
+
+
+def disconnected_without_autocommit() -> Iterator[BaseDatabaseWrapper]:
+    """Yields the caller's connections that have autocommit off, but no Transaction, because they are not open.
+
+    Of the databases that the caller has yet to use, only the default one counts, as it does for `on_commit`.
+    """
+    default = connections[DEFAULT_DB_ALIAS]
+    if default.connection is None and not default.settings_dict["AUTOCOMMIT"]:
+        yield default
+    for connection in connections.all(initialized_only=True):
+        if connection.closed_in_transaction and _is_in_block(connection) and _transaction_of(connection) is None:
+            yield connection
 
 
 def untracked_transaction() -> BaseDatabaseWrapper | None:
@@ -314,6 +339,10 @@ def _transaction_of(connection: BaseDatabaseWrapper) -> Transaction | None:
 
 def _is_from_test(block: Atomic) -> bool:
     return getattr(block, "_from_testcase", False)
+
+
+def _is_in_block(connection: BaseDatabaseWrapper) -> bool:
+    return not all(map(_is_from_test, connection.atomic_blocks))
 
 
 def _is_in_test(connection: BaseDatabaseWrapper) -> bool:

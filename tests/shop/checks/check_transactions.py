@@ -4,12 +4,14 @@ import asyncio
 import contextlib
 import os
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from unittest import mock
 
 import pytest
 from django.core.handlers.base import BaseHandler
 from django.db import DatabaseError, IntegrityError, connection, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.test import TestCase, TransactionTestCase, override_settings
 from django.test.utils import CaptureQueriesContext
 
@@ -172,6 +174,39 @@ class Refusals(WithCluster, TransactionTestCase):
                 end()
         outbox.relay().hand_over()
         assert self.shipped() == [2, 12]
+
+    def test_autocommit_off_in_the_settings_counts_before_the_first_query(self):
+        with mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False), ThreadPoolExecutor(1) as new_thread:
+            with pytest.raises(CannotCallHere, match="autocommit is off for the database 'default'"):
+                new_thread.submit(ship.send, 1).result()
+            with autocommit_off():
+                with transaction.atomic():
+                    asyncio.run(asyncio.to_thread(ship.send, 2))
+                transaction.commit()
+        assert self.shipped() == [2]
+
+    def test_with_autocommit_off_in_the_settings_an_idle_connection_holds_no_other_thread_up(self):
+        def request():
+            with transaction.atomic():
+                ship.send(1)
+            transaction.commit()
+            transaction.set_autocommit(True)
+
+        with mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False), autocommit_off():
+            asyncio.run(asyncio.to_thread(request))
+        assert self.shipped() == [1]
+
+    def test_a_manual_transaction_that_was_closed_within_a_block_sends_nothing(self):
+        def request():
+            transaction.set_autocommit(False)
+            with transaction.atomic():
+                # SQLite's own `close` spares a database in memory.
+                BaseDatabaseWrapper.close(connections["default"])
+                ship.send(1)
+
+        with ThreadPoolExecutor(1) as new_thread, pytest.raises(CannotCallHere):
+            new_thread.submit(request).result()
+        assert self.shipped() == []
 
     def test_manual_transactions_leave_no_callbacks_behind(self):
         with autocommit_off():
