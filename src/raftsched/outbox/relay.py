@@ -26,6 +26,7 @@ from raftsched.client.errors import (
     ClientClosed,
     DisksNearlyFull,
     ForkedWhileOpen,
+    IdempotencyConflict,
     InvalidField,
     JobNotFound,
     NodeTooOld,
@@ -225,10 +226,8 @@ class Relay:
         If a row fails because of an outage, the other rows are still processed, and the error is raised afterwards.
         """
         jobs = self._jobs_to_register(claimed)
-        errors = create_each(self._client, [(row.request_id, job) for row, job in jobs]) if jobs else []
-        outcomes = [(row, error) for (row, _), error in zip(jobs, errors, strict=True)]
-        failed = {row: error for row, error in outcomes if error is not None and not _was_registered(row, error)}
-        if registered := [row for row, _ in outcomes if row not in failed]:
+        failed = self._register(jobs)
+        if registered := [row for row, _ in jobs if row not in failed]:
             self._table.delete(registered)
         outage, waiting_error = None, None
         waiting: dict[str, list[Claimed]] = {}
@@ -247,6 +246,39 @@ class Relay:
         if outage is not None:
             raise outage
         return _Round(len(registered), waiting_error)
+
+    def _register(self, jobs: Sequence[tuple[Claimed, bytes]]) -> dict[Claimed, RaftschedError]:
+        """Registers the jobs, and returns the error of each row whose job neither this nor an earlier request made."""
+        errors = create_each(self._client, [(row.request_id, job) for row, job in jobs]) if jobs else []
+        failed, as_written = {}, []
+        for (row, job), error in zip(jobs, errors, strict=True):
+            if error is None or self._was_registered(row, error):
+                continue
+            if isinstance(error, IdempotencyConflict) and "differs" not in error.metadata and job != row.job:
+                # A job that was removed cannot be compared, so only the same request again can recognize it. A request
+                # that was sent promptly had the job as it was written.
+                as_written.append((row, row.job))
+            else:
+                failed[row] = error
+        return failed | self._register(as_written) if as_written else failed
+
+    def _was_registered(self, row: Claimed, error: RaftschedError) -> bool:
+        """Whether the error means that an earlier request has created the row's job."""
+        if isinstance(error, JobNotFound):
+            # The job has been deleted since. For a missing upstream job, `field` would name the request's field.
+            return not error.field
+        if not (time_limits.differs_only_in_time_limits(error) and time_limits.has_time_limits(row.job)):
+            return False
+        # A node names no difference if it is in a time that jobs do not store, but also if the job is gone.
+        return "differs" in error.metadata or self._exists(int(error.metadata["first_job_id"]))
+
+    def _exists(self, job_id: int) -> bool:
+        try:
+            self._client.get(job_id, linearizable=True)
+        except (JobNotFound, PermissionDenied):
+            # A job that the token may not read is in another queue than the row's job.
+            return False
+        return True
 
     def _jobs_to_register(self, claimed: Sequence[Claimed]) -> list[tuple[Claimed, bytes]]:
         """Returns the rows that can still be sent, each with its job as of now. Deletes or sets aside the others."""
@@ -275,14 +307,6 @@ class Relay:
     def _set_aside(self, row: Claimed, error: str) -> None:
         self._table.set_aside(row, error)
         logger.error("row %d of the outbox, a job for %s, is set aside: %s", row.id, row.handler, error)
-
-
-def _was_registered(row: Claimed, error: RaftschedError) -> bool:
-    """Whether the error means that an earlier request has created the row's job."""
-    if isinstance(error, JobNotFound):
-        # The job has been deleted since. For a missing upstream job, `field` would name the request's field.
-        return not error.field
-    return time_limits.differs_only_in_time_limits(error) and time_limits.has_time_limits(row.job)
 
 
 def _error_text(error: RaftschedError) -> str:

@@ -104,6 +104,23 @@ class RelayContract:
             assert self.relay().hand_over() == 1
         assert (self.payloads(), self.relay().backlog()) == ([], EMPTY)
 
+    def test_another_job_with_the_request_id_of_a_deleted_job_is_set_aside(self):
+        self.write(JobSpec("mail", payload="first", delay=60), request_id="order-1")
+        self.relay().hand_over()
+        self.cluster.client.delete(self.cluster.jobs()[0].id)
+        for waited_s in (0, 5):
+            self.write(JobSpec("mail", payload="second", delay=60), request_id="order-1")
+            with self.after(waited_s), self.assertLogs("raftsched", "ERROR"):
+                assert self.relay().hand_over() == 0
+        assert ["IdempotencyConflict" in row.error for row in self.relay().set_aside()] == [True, True]
+
+    def test_an_interval_that_is_repeated_after_another_wait_is_the_same_job(self):
+        for _ in range(2):
+            self.write(JobSpec("mail", every=60), request_id="order-1")
+            with self.after(5):
+                assert self.relay().hand_over() == 1
+        assert (len(self.cluster.jobs()), self.relay().backlog()) == (1, EMPTY)
+
     def test_a_row_is_set_aside_once_the_cluster_may_have_forgotten_its_request(self):
         self.write(JobSpec("mail", payload="taken"))
         self.die_before_deleting()
