@@ -66,6 +66,7 @@ _OWNER_FIELD = "application"
 _SEARCH_PAGE_SIZE = 500
 _NEVER = timedelta(days=3_650)
 _ADVICE = "if its task was deleted or renamed, cancel its job. See docs/tasks.md#schedules"
+_RENAME_ADVICE = "if that is an earlier name of this application, cancel its job. See docs/tasks.md#schedules"
 
 
 class Registrar:
@@ -237,7 +238,7 @@ class Registrar:
             logger.warning("the schedule %s starts paused, because nobody has resumed it", spec.name)
 
     async def _search(self, client: Client, other_owners: set[str], owned: set[int]) -> None:
-        """Finds the obsolete schedules that the application has registered under another name, or under none."""
+        """Finds the obsolete schedules that the application has registered before it got or lost its name."""
         self._ignored.clear()
         found = {job.id: (job, "") for job in await _next_recurring(client) if job.id not in owned}
         for owner in sorted({_OWNER, *(one for one in other_owners if one.startswith(f"{_OWNER}."))} - {self._owner}):
@@ -248,7 +249,15 @@ class Registrar:
                     and (job := await _find(client, plan.id))
                 ):
                     found[job.id] = job, owner
-        self._obsolete |= {job.id for job, owner in found.values() if self._is_found_obsolete(job, owner)}
+        for job, owner in found.values():
+            if not self._is_found_obsolete(job, owner):
+                continue
+            if _OWNER in (self._owner, owner):
+                self._obsolete.add(job.id)
+            else:
+                # Two names that users have chosen may be two applications, whatever code they share.
+                self._obsolete.discard(job.id)
+                self._log_once(logging.WARNING, f"the schedule {job.name} is another application's: {_RENAME_ADVICE}")
         # A process may have crashed between the two steps of `_remove`.
         await client.apply([], application=_RETIRING, prune=True)
 

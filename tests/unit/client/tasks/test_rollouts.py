@@ -22,12 +22,15 @@ ENOUGH_ROUNDS = 3 + max(schedules.ROUNDS_TO_WIN.values())
 OFTEN, SELDOM = {"cron": "* * * * *"}, {"every": 120}
 RUNS_IN_TWO_MINUTES = {"often": 2, "seldom": 1}
 SETTINGS: dict[str | None, dict[str, Any]] = {"often": OFTEN, "seldom": SELDOM, None: {}}
+# A name that no user has chosen, like a Django project's default.
+DERIVED = "store"
 # A code version: for each task, the key of its SETTINGS.
 Code = dict[str, str | None]
 
 
 def application(name: str, code: Code, **options: Any) -> Worker:
     app = Worker(application=name, **options)
+    app._derived_application = DERIVED
     for task, kind in code.items():
         app.task(name=task, **SETTINGS[kind])(lambda: None)
     return app
@@ -57,7 +60,8 @@ def run_rounds(*workers: Running, count: int = ENOUGH_ROUNDS) -> None:
 def start_as_0_3_0(cluster: LocalCluster, name: str, code: Code) -> None:
     """Makes the call with which a worker of 0.3.0 registers its schedules."""
     specs = [task.schedule for task in application(name, code).tasks.values() if task.schedule]
-    cluster.client.apply(specs, application=f"tasks.{name}" if name else "tasks", prune=bool(name), take_over=True)
+    is_named = name not in ("", DERIVED)
+    cluster.client.apply(specs, application=f"tasks.{name}" if is_named else "tasks", prune=is_named, take_over=True)
 
 
 @dataclass(frozen=True)
@@ -96,7 +100,7 @@ class Rollouts:
 
     def __init__(self, cluster: LocalCluster, seed: int) -> None:
         self.cluster, self.random = cluster, random.Random(seed)
-        self.versions = [(self.random.choice(["shop", "shop", "store"]), self._code()) for _ in range(3)]
+        self.versions = [(self.random.choice(["shop", "shop", DERIVED]), self._code()) for _ in range(3)]
         self.workers: dict[Running, Code] = {}
         self.paused: set[str] = set()
         self.before: dict[str, Stored] = {}
@@ -205,7 +209,7 @@ def test_the_number_of_writes_does_not_grow_with_the_number_of_workers(cluster: 
     assert writes(cluster) == before
 
 
-@pytest.mark.parametrize(("was", "now"), [("", "shop"), ("shop", "store"), ("shop", "")])
+@pytest.mark.parametrize(("was", "now"), [("", "shop"), ("shop", DERIVED), (DERIVED, "shop"), ("shop", "")])
 def test_a_renamed_application_removes_its_own_schedules_only(
     cluster: LocalCluster, caplog: pytest.LogCaptureFixture, was: str, now: str
 ) -> None:
@@ -218,6 +222,18 @@ def test_a_renamed_application_removes_its_own_schedules_only(
     assert kinds(cluster).keys() == {"blog.a", "shop.admin.a", "shop.old", "wiki.a", "shop.mail"}
     assert caplog.text.count("shop.old has no task here") == 1
     assert "wiki.a" not in caplog.text
+
+
+@pytest.mark.parametrize("shared", [None, "seldom"])
+def test_applications_with_chosen_names_leave_each_others_schedules_alone(
+    cluster: LocalCluster, caplog: pytest.LogCaptureFixture, shared: str | None
+) -> None:
+    start("mail", {"shop.shared": shared, "shop.mail": "often", "shop.optional": "often"})
+    reports: Code = {"shop.shared": shared, "shop.report": "often", "shop.optional": None}
+    application("reports", reports).register_schedules()
+    run_rounds(start("reports", reports))
+    assert kinds(cluster).keys() - {"shop.shared"} == {"shop.mail", "shop.optional", "shop.report"}
+    assert "shop.mail is another application's" in caplog.text
 
 
 def test_applications_in_one_package_may_have_functions_of_the_same_name(cluster: LocalCluster) -> None:
@@ -304,7 +320,7 @@ def test_an_editor_of_one_namespace_and_queue_suffices(cluster: LocalCluster) ->
         client.set_access_mode(AccessMode.ENFORCE)
         version = partial(application, namespace="shop", token=editor)
         old = Running(version("shop", {"shop.a": "seldom", "shop.b": "seldom"}))
-        new = Running(version("store", {"shop.a": "often", "shop.c": "seldom"}))
+        new = Running(version(DERIVED, {"shop.a": "often", "shop.c": "seldom"}))
         run_rounds(old, new, count=3)
         run_rounds(old)
         assert {job.name: job.cron for job in client.list(state=JobState.SCHEDULED)} == {"shop.a": None, "shop.b": None}
