@@ -169,11 +169,11 @@ def main() -> int:
             pages = measure_pages(python, cluster, environment, arguments.seconds)
             document[name] = {**starts[name], "send_cpu_us": round(median(times_us[name])), "pages": pages}
     this = document["this"]
-    aims = {"first_send_rss_mb": FIRST_SEND_AIM_MB, "first_send_threads": 0, "slow_share": SLOW_SHARE_AIM}
+    aims = {"first_send_rss_mb": FIRST_SEND_AIM_MB, "first_send_threads": 0, "later_slow_share": SLOW_SHARE_AIM}
     measured = {
         "first_send_rss_mb": this["first_send"]["rss_mb"],
         "first_send_threads": this["first_send"]["threads"],
-        "slow_share": max(state["slow_share"] for state in this["pages"].values()),
+        "later_slow_share": max(state["later_slow_share"] for state in this["pages"].values()),
     }
     if arguments.python:
         ratios = [own / other for own, other in zip(times_us["this"], times_us["other"], strict=True)]

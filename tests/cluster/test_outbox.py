@@ -13,15 +13,21 @@ import pytest
 import sqlalchemy as sql
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 
-from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles
+from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles, Worker
 from raftsched.outbox import Backlog
 from tests.cluster.harness import Cluster
 from tests.cluster.shops import django_environment, started
 from tests.postgres import Postgres
 from tests.shop import MANAGE, alchemy
 from tests.shop.roles import ClusterWithRoles
-from tests.unit.outbox.test_sqlalchemy import app
 from tests.waiting import eventually, until
+
+app = Worker()
+
+
+@app.task
+def ship(order: int) -> None: ...
+
 
 # A relay's DELETE waits while the test holds this lock. A kill then hits the relay after it has registered the jobs,
 # and before it has deleted their rows.

@@ -18,11 +18,11 @@ def deliver_together(sends: Sequence[Outgoing]) -> list[tuple[Outgoing, Raftsche
     """
     failed: list[tuple[Outgoing, RaftschedError]] = []
     for (_, can_share), group in itertools.groupby(sends, lambda one: (one.origin, _can_share_a_call(one))):
-        neighbours = list(group)
-        if can_share and len(neighbours) > 1:
-            failed += _deliver_in_bulk(neighbours)
+        consecutive = list(group)
+        if can_share and len(consecutive) > 1:
+            failed += _deliver_in_bulk(consecutive)
             continue
-        for outgoing in neighbours:
+        for outgoing in consecutive:
             try:
                 outgoing.deliver()
             except RaftschedError as error:

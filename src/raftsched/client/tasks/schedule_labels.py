@@ -7,7 +7,6 @@ from enum import StrEnum
 
 from raftsched.client.messages import convert
 from raftsched.client.values import Job, JobSpec
-from raftsched.model.limits import LABELS_MAX_COUNT
 
 PREFIX = "raftsched."
 # The application that registered the schedule. Absent if it has no name.
@@ -21,6 +20,8 @@ VOTE = f"{PREFIX}vote"
 # Present only on a job that was created to carry a pause over, until it gets its real schedule. The value is the note.
 PAUSE = f"{PREFIX}pause"
 
+# The nodes' limits for labels.
+_LABELS_MAX_COUNT = 32
 VALUE_MAX_LENGTH = 200
 _DIGEST_LENGTH = 8
 # So many digests fit into one label.
@@ -45,7 +46,7 @@ def vote_of(job: Job) -> str:
 
 
 def has_room_for_vote(job: Job) -> bool:
-    return VOTE in job.labels or len(job.labels) < LABELS_MAX_COUNT
+    return VOTE in job.labels or len(job.labels) < _LABELS_MAX_COUNT
 
 
 def own_labels(job: Job) -> dict[str, str]:
@@ -72,7 +73,7 @@ def new_labels(spec: JobSpec, stored: Job | None, application: str, tasks: Colle
     labels = {DEFINITIONS: " ".join(definitions), TASKS: " ".join(sorted(tasks)[:_MAX_TASKS])}
     if application:
         labels[APPLICATION] = application
-    room = max(0, LABELS_MAX_COUNT - len(spec.labels or {}) - 1)
+    room = max(0, _LABELS_MAX_COUNT - len(spec.labels or {}) - 1)
     return dict([*labels.items()][:room])
 
 

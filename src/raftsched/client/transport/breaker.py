@@ -1,6 +1,7 @@
 """The circuit breaker of sends, which keeps an outage of the cluster from occupying every thread of a web server."""
 
 import contextlib
+import secrets
 from collections.abc import Iterator
 
 from google.rpc import code_pb2
@@ -9,23 +10,29 @@ from raftsched.client.errors import RaftschedError, Unavailable
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.failover import Limit, limited
 
-_PROBE_S = 1.0
+# A probe may take this many times as long as the last successful send, within these bounds.
+_PROBE_FACTOR = 4
+_MIN_PROBE_S = 0.25
+_MAX_PROBE_S = 1.0
 # Sends that begin this soon after a probe are probes too. A healthy cluster responds within this time, so concurrent
 # sends do not fail after it has recovered.
 _JOIN_S = 0.1
-# The pause after a failure is twice as long as the failure took, within these bounds.
+# The pause after a failure is this many times as long as the failure took, within these bounds.
+_PAUSE_FACTOR = 8
 _MIN_PAUSE_S = 0.1
 _MAX_PAUSE_S = 2.0
 # A failure of this age says nothing about the cluster any more.
 _MEMORY_S = 30.0
+# The time between two probes that get the whole send timeout. It is random, so that the processes of a web server do
+# not all wait at once.
+_LONG_PROBE_INTERVALS_S = range(30, 90)
 
 
 class CircuitBreaker:
     """Rejects sends at once after one has failed, until a probe succeeds.
 
-    There is no background thread, so the probe is the first send after a pause. It tries each node once, for `_PROBE_S`
-    in total. Every `_MEMORY_S`, a probe gets the whole send timeout, so that a cluster that is merely slow is used
-    again.
+    There is no background thread, so the probe is the first send after a pause. It tries each node once, and briefly.
+    About once a minute, a probe gets the whole send timeout, in case the cluster has merely become slow.
 
     The breaker is closed while `_failure` is None. Otherwise it rejects the sends that begin within `_rejects_s`.
     Threads change the fields without a lock. A race admits one more probe or rejects one more send, and since all
@@ -35,8 +42,9 @@ class CircuitBreaker:
     def __init__(self) -> None:
         # The message of the last failure, and its time.
         self._failure: tuple[str, float] | None = None
-        # When the last send that had the whole timeout failed.
-        self._slow_probe_s = 0.0
+        # The timeout of a probe, and the time from which the next one gets the whole send timeout instead.
+        self._probe_s = _MAX_PROBE_S
+        self._long_probe_at_s = 0.0
         self._rejects_s = (0.0, 0.0)
 
     @contextlib.contextmanager
@@ -55,6 +63,7 @@ class CircuitBreaker:
                 self._failure = None
             raise
         self._failure = None
+        self._probe_s = min(max(_PROBE_FACTOR * (now_s() - began_s), _MIN_PROBE_S), _MAX_PROBE_S)
 
     def _admit(self, began_s: float, timeout_s: float) -> Limit:
         failure = self._failure
@@ -64,15 +73,15 @@ class CircuitBreaker:
         if from_s <= began_s < until_s:
             message = f"nothing was sent, because a send failed {began_s - failure[1]:.1f} s ago: {failure[0]}"
             raise Unavailable(message, code=code_pb2.UNAVAILABLE)
-        if began_s < self._slow_probe_s + _MEMORY_S:
-            timeout_s = min(timeout_s, _PROBE_S)
+        if began_s < self._long_probe_at_s:
+            timeout_s = min(timeout_s, self._probe_s)
         if began_s >= until_s:
             self._rejects_s = (began_s + _JOIN_S, began_s + timeout_s)
         return Limit(timeout_s, is_one_round=True)
 
     def _open(self, error: RaftschedError, began_s: float, *, had_whole_timeout: bool) -> None:
         ended_s = now_s()
-        self._rejects_s = (0.0, ended_s + min(max(2 * (ended_s - began_s), _MIN_PAUSE_S), _MAX_PAUSE_S))
+        self._rejects_s = (0.0, ended_s + min(max(_PAUSE_FACTOR * (ended_s - began_s), _MIN_PAUSE_S), _MAX_PAUSE_S))
         if had_whole_timeout:
-            self._slow_probe_s = ended_s
+            self._long_probe_at_s = ended_s + secrets.choice(_LONG_PROBE_INTERVALS_S)
         self._failure = (error.message, ended_s)

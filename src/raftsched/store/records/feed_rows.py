@@ -178,8 +178,8 @@ def _widened(narrowed: bytes) -> bytes:
 def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
     """Splits a column of job ids into runs of (first id, count), which need not be maximal.
 
-    Neighbouring jobs usually fire together, so the column often counts up to the next multiple of ADJACENT_IDS. One
-    comparison with those ascending ids detects such a run. If it fails, each id of that slice becomes a run of its own.
+    Jobs with consecutive ids usually fire together, so the column often counts up to the next multiple of ADJACENT_IDS.
+    One comparison with those ascending ids detects such a run. If it fails, each id of that slice is a run of its own.
     """
     at = 0
     while at < len(column):

@@ -91,8 +91,8 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans(tokens: Tok
             assert (await browser.get("/exports/0")).status_code == 422
             assert (await browser.post("/exports", **post | {"json": {"table": "other"}})).status_code == 422
             for key, status in ((b"", 422), (b"k" * 201, 422), (b"a\tb", 422), (b"\x85", 422), (b"k" * 200, 202)):
-                answer = await browser.post("/exports", json={"table": "any"}, headers={b"Idempotency-Key": key})
-                assert answer.status_code == status
+                response = await browser.post("/exports", json={"table": "any"}, headers={b"Idempotency-Key": key})
+                assert response.status_code == status
     jobs.client.close()
 
 

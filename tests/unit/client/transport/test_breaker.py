@@ -15,6 +15,7 @@ def send(monkeypatch: pytest.MonkeyPatch):
     """Sends at a time, and returns the timeout that the send was given. A failing send takes all of it."""
     clock, circuit = SimpleNamespace(now_s=0.0), breaker.CircuitBreaker()
     monkeypatch.setattr(breaker, "now_s", lambda: clock.now_s)
+    monkeypatch.setattr(breaker, "_LONG_PROBE_INTERVALS_S", [30])
 
     def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None) -> float | None:
         clock.now_s, given_s = at_s, REJECTED
@@ -38,6 +39,10 @@ def test_sends_fail_at_once_until_a_probe_succeeds(send) -> None:
         *(REJECTED, REJECTED, PROBE),
         *(REJECTED, PROBE, WHOLE),
     ]
+
+
+def test_probes_are_short_if_the_cluster_was_fast(send) -> None:
+    assert [send(0), send(0, NoQuorum()), send(7, NoQuorum()), send(9.2)] == [WHOLE, WHOLE, 0.25, REJECTED]
 
 
 def test_only_sends_right_after_a_probe_join_it(send) -> None:
