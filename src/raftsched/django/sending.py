@@ -16,6 +16,7 @@ from raftsched.django.outbox import all_rows
 from raftsched.django.settings import settings
 from raftsched.django.transactions import (
     Transaction,
+    callers_connections,
     disconnected_without_autocommit,
     open_transactions,
     untracked_transaction,
@@ -39,7 +40,7 @@ class TransactionSender:
     async def asend(self, outgoing: Outgoing) -> None:
         # Inside a transaction, the ORM's thread may be the one that waits for this event loop, so it is not used.
         # Otherwise only that thread can write to the outbox, and it may have a transaction that this context lacks.
-        is_taken = _defer(outgoing, open_transactions()) or await sync_to_async(_take)(outgoing)
+        is_taken = _defer(outgoing, open_transactions(callers_connections())) or await sync_to_async(_take)(outgoing)
         if not is_taken:
             await outgoing.adeliver()
 
@@ -58,13 +59,14 @@ def deferred_job(request_id: str) -> bytes | None:
 
 def _take(outgoing: Outgoing) -> bool:
     """Writes the jobs to the outbox or defers them until the commit. Returns False if the caller must send them now."""
-    if connection := untracked_transaction():
+    used = callers_connections()
+    if connection := untracked_transaction(used):
         raise CannotCallHere(
             f"the database {connection.alias!r} is in a transaction that Django did not begin, so the job cannot wait"
             f" for its commit: use transaction.atomic(). {_SEND_AT_ONCE}"
         )
-    transactions = open_transactions()
-    for connection in disconnected_without_autocommit():
+    transactions = open_transactions(used)
+    for connection in disconnected_without_autocommit(used):
         if all(one.connection.alias != connection.alias for one in transactions):
             _require_outbox_in(connection.alias)
     if not settings().outbox:

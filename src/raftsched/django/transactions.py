@@ -11,7 +11,7 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -148,29 +148,37 @@ class Transaction:
         pending.finish(may_raise=True)
 
 
-def open_transactions() -> list[Transaction]:
+def callers_connections() -> Sequence[BaseDatabaseWrapper]:
+    """Returns the default connection of the caller's thread or coroutine, and the others that it has used.
+
+    Django's lookup is slow, so a send makes it once, and passes the result to the functions below.
+    """
+    default = connections[DEFAULT_DB_ALIAS]
+    return connections.all(initialized_only=True) if len(connections.settings) > 1 else [default]
+
+
+def open_transactions(used: Sequence[BaseDatabaseWrapper]) -> list[Transaction]:
     """Returns the transactions around the caller: those of its connections, and those that its context inherited."""
-    own = filter(None, map(_transaction_of, connections.all(initialized_only=True)))
+    own = filter(None, map(_transaction_of, used))
     inherited = (transaction for transaction in _begun.get() if transaction.is_inherited)
     return [transaction for transaction in dict.fromkeys((*inherited, *own)) if transaction.is_open]
 
 
-def disconnected_without_autocommit() -> Iterator[BaseDatabaseWrapper]:
+def disconnected_without_autocommit(used: Sequence[BaseDatabaseWrapper]) -> Iterator[BaseDatabaseWrapper]:
     """Yields the caller's connections that have autocommit off, but no Transaction, because they are not open.
 
     Of the databases that the caller has yet to use, only the default one counts, as it does for `on_commit`.
     """
-    default = connections[DEFAULT_DB_ALIAS]
-    if default.connection is None and not default.settings_dict["AUTOCOMMIT"]:
-        yield default
-    for connection in connections.all(initialized_only=True):
-        if connection.closed_in_transaction and _is_in_block(connection) and _transaction_of(connection) is None:
+    for connection in used:
+        is_unopened_default = connection.connection is None and connection.alias == DEFAULT_DB_ALIAS
+        was_closed = connection.closed_in_transaction and _is_in_block(connection) and not _transaction_of(connection)
+        if was_closed or (is_unopened_default and not connection.settings_dict["AUTOCOMMIT"]):
             yield connection
 
 
-def untracked_transaction() -> BaseDatabaseWrapper | None:
+def untracked_transaction(used: Sequence[BaseDatabaseWrapper]) -> BaseDatabaseWrapper | None:
     """Returns a connection of the caller on which SQL or the driver began a transaction that Django does not know."""
-    for connection in connections.all(initialized_only=True):
+    for connection in used:
         if connection.autocommit and not connection.in_atomic_block and _is_in_sql_transaction(connection):
             return connection
     return None

@@ -8,6 +8,7 @@ Job message, in `wait_reason`. Nodes ignore that field in requests, so a relay o
 too, which a new field would prevent.
 """
 
+import functools
 import json
 import weakref
 from collections.abc import Collection
@@ -62,7 +63,12 @@ def attach_rules(job: job_pb2.Job, payload: object) -> job_pb2.Job:
 
 
 def set_rules(job: job_pb2.Job, rules: RepeatRules) -> None:
-    job.wait_reason = _PREFIX + json.dumps(rules, separators=(",", ":"))
+    job.wait_reason = _text_of(rules)
+
+
+@functools.lru_cache(maxsize=64)
+def _text_of(rules: RepeatRules) -> str:
+    return _PREFIX + json.dumps(rules, separators=(",", ":"))
 
 
 def has_rules(job: job_pb2.Job) -> bool:

@@ -1,6 +1,6 @@
 """The client side of HTTP/2 (RFC 9113) for one stream at a time. It does no I/O.
 
-`hpack` encodes the headers. The `h2` library could do the rest, but it would double the CPU time of a send, and it
+`hpack` decodes the headers. The `h2` library could do the rest, but it would double the CPU time of a send, and it
 accepts no response after a GOAWAY.
 """
 
@@ -9,6 +9,7 @@ import struct
 from collections.abc import Iterable
 
 import hpack
+from hpack.hpack import encode_integer
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 # A frame begins with its length (24 bits) and type (8 bits), its flags, and its stream id.
@@ -32,14 +33,18 @@ _MAX_HEADER_BYTES = 1 << 20
 # Opens each header block, and sets the size of the peer's dynamic table to 0. Requests do not use that table, so a
 # header always has the same encoding.
 _NO_DYNAMIC_TABLE = b"\x20"
-# A byte of a header block in this range refers to a table entry, and does not change the table.
-_TABLE_REFERENCES = bytes(range(0x81, 0xFF))
+# Begins a header whose name and value are literal strings, and which no proxy may add to a table.
+_NEVER_INDEXED = b"\x10"
 _MAX_KNOWN_BLOCKS = 16
 
 
 @functools.lru_cache(maxsize=64)
 def _encoded(name: str, value: str) -> bytes:
-    return hpack.Encoder().encode([hpack.NeverIndexedHeaderTuple(name.encode(), value.encode())], huffman=False)
+    """Encodes a request's header. hpack's own encoder would write it to the debug log, even if it holds a token."""
+    encoded = _NEVER_INDEXED
+    for text in (name.encode(), value.encode()):
+        encoded += encode_integer(len(text), 7) + text
+    return encoded
 
 
 class Framing:
@@ -68,8 +73,8 @@ class Framing:
         self._received_bytes = 0
         self._is_going_away = False
         self._decoder = hpack.Decoder(_MAX_HEADER_BYTES)
-        # The header blocks that only refer to the decoder's table, as a node's do from its second response on, with
-        # their headers. They are forgotten whenever another block may have changed the table.
+        # The header blocks that leave the decoder's table unchanged, as a node's do from its second response on, with
+        # their headers. They are forgotten whenever another block changes the table.
         self._known_blocks: dict[bytes, dict[bytes, bytes]] = {}
         # The header block that is arriving, and the flags of its HEADERS frame.
         self._block, self._block_flags = b"", 0
@@ -171,8 +176,10 @@ class Framing:
 
     def _decoded(self, block: bytes) -> dict[bytes, bytes]:
         if (headers := self._known_blocks.get(block)) is None:
+            table = self._decoder.header_table
+            before = table.maxsize, [*table.dynamic_entries]
             headers = dict(self._decoder.decode(block, raw=True))
-            if block.strip(_TABLE_REFERENCES) or len(self._known_blocks) >= _MAX_KNOWN_BLOCKS:
+            if before != (table.maxsize, [*table.dynamic_entries]) or len(self._known_blocks) >= _MAX_KNOWN_BLOCKS:
                 self._known_blocks.clear()
             else:
                 self._known_blocks[block] = headers

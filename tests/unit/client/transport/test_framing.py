@@ -118,3 +118,13 @@ def test_a_connection_is_not_reused_after_a_response_to_an_unfinished_request() 
 def test_a_server_of_http_1_is_recognized() -> None:
     with pytest.raises(ConnectionError, match="does not speak HTTP/2"):
         Framing().receive(b"HTTP/1.1 400 Bad Request\r\n")
+
+
+def test_no_log_shows_a_token(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG")
+    framing, token = Framing(), "s3cret" * 50
+    framing.start([*HEADERS, ("authorization", token)], b"x")
+    assert "s3cret" not in caplog.text
+    server = H2Connection(H2Configuration(client_side=False))
+    (request,) = (one for one in server.receive_data(framing.take_output()) if hasattr(one, "headers"))
+    assert request.headers[-1] == (b"authorization", token.encode())
