@@ -2,7 +2,7 @@
 
 import copy
 import functools
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
@@ -65,7 +65,11 @@ class Task(Generic[P, R_co]):
             payload.rules = payload.rules._replace(own_settings=self._own_settings)
         comparers[self.name] = self._body
         namespace = self._origin.namespace
-        spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **self._settings)
+        settings = self._settings
+        if "depends_on" in settings:
+            # The job may be delivered later, such as at a commit. By then the caller may have changed its list.
+            settings = settings | {"depends_on": tuple(settings["depends_on"] or ())}
+        spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)
 
     def using(
@@ -89,6 +93,9 @@ class Task(Generic[P, R_co]):
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
+        if isinstance(given.get("depends_on"), Iterator):
+            # The check below would exhaust it.
+            given["depends_on"] = tuple(given["depends_on"])
         other = copy.copy(self)
         other._settings = self._settings | given
         convert.job_message(JobSpec(self.name, **other._settings), "")

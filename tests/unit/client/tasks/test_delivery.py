@@ -58,6 +58,19 @@ async def test_a_refused_job_costs_no_other_and_a_retryable_one_is_repeated() ->
         assert [len(request.requests) for request in node.requests] == [4, 1]
 
 
+def test_a_deferred_job_keeps_the_upstream_jobs_that_it_was_sent_with() -> None:
+    app = Worker()
+    sends = app.sender = Collected()
+    note = app.task(name="note")(lambda: None)
+    upstreams: list[int] = []
+    for job_id in (1, 2):
+        note.using(depends_on=upstreams).send()
+        upstreams.append(job_id)
+    note.using(depends_on=iter(upstreams)).send()  # type: ignore[arg-type]
+    upstreams.clear()
+    assert [[*one.specs[0].depends_on] for one in sends] == [[], [1], [1, 2]]
+
+
 async def test_a_job_with_upstream_jobs_is_sent_after_them() -> None:
     async with JobsNode() as node:
         assert await deliver(node, "abCde") == ([*"abCde"], {})
