@@ -97,9 +97,10 @@ def test_client_keeps_its_first_import_path() -> None:
 
 
 def test_the_sdk_is_loaded_on_first_use(tmp_path: Path) -> None:
-    show = "print('grpc' in sys.modules)"
-    program = f"import sys; from raftsched import __version__, model; {show}; from raftsched import Client; {show}"
-    assert python(tmp_path, "-c", program).split() == ["False", "True"]
+    show = "print('raftsched.client' in sys.modules, 'grpc' in sys.modules)"
+    steps = ["import sys; from raftsched import __version__, model", "from raftsched import Client", "Client()"]
+    program = "".join(f"{step}; {show}; " for step in steps)
+    assert python(tmp_path, "-c", program).splitlines() == ["False False", "True False", "True True"]
 
 
 def test_the_minimum_grpc_version_is_the_one_that_the_stubs_require() -> None:

@@ -133,7 +133,7 @@ async def test_a_node_that_gets_no_entries_ends_its_streams(
     monkeypatch.setattr(event_service, "LEADERLESS_S", 0.0)
     batches = client.watch()
     await anext(batches)
-    client._timeout_s = 0.1
+    client._default_timeout_s = 0.1
     api.core.health = health
     with pytest.raises(RaftschedError) as ended:
         await next_jobs(batches)

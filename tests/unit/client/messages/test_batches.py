@@ -74,7 +74,7 @@ async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatc
         sleep_while("the source blocks the event loop", 0.2)
         # Give the retry a timeout that suffices on a slow machine, and advance the clock so that the blocking still
         # appears longer than that timeout.
-        client._timeout_s = DEADLINE_S
+        client._default_timeout_s = DEADLINE_S
         monkeypatch.setattr(create_calls, "monotonic", lambda: time.monotonic() + DEADLINE_S)
 
     async with JobsNode() as node, Client([node.address], timeout_s=0.1) as client:
