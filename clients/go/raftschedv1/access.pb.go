@@ -93,7 +93,7 @@ const (
 	AccessMode_ACCESS_MODE_UNSPECIFIED AccessMode = 0
 	// Every caller may do everything.
 	AccessMode_ACCESS_MODE_OPEN AccessMode = 1
-	// Works like OPEN, but each node records the callers that ENFORCE would refuse; see ListRefusals.
+	// Works like OPEN, but each node records the calls that ENFORCE would refuse or change; see ListRefusals.
 	AccessMode_ACCESS_MODE_OBSERVE AccessMode = 2
 	// Every call needs a role that allows it.
 	AccessMode_ACCESS_MODE_ENFORCE AccessMode = 3
@@ -219,9 +219,13 @@ type Grant struct {
 	// 200 for other roles.
 	Streams uint32 `protobuf:"varint,9,opt,name=streams,proto3" json:"streams,omitempty"`
 	// Output only.
-	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CreateTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
+	// Output only, in ListGrants: expire_time has passed. Since 0.4.0.
+	Expired bool `protobuf:"varint,11,opt,name=expired,proto3" json:"expired,omitempty"`
+	// Output only, in CreateGrant and ListGrants: a token that this grant has replaced is valid until then. Since 0.4.0.
+	OverlapEndTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=overlap_end_time,json=overlapEndTime,proto3" json:"overlap_end_time,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Grant) Reset() {
@@ -324,6 +328,20 @@ func (x *Grant) GetCreateTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Grant) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *Grant) GetOverlapEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OverlapEndTime
+	}
+	return nil
+}
+
 type CreateGrantRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Grant *Grant                 `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
@@ -333,7 +351,16 @@ type CreateGrantRequest struct {
 	// empty, the node generates the token.
 	TokenSha256 string `protobuf:"bytes,3,opt,name=token_sha256,json=tokenSha256,proto3" json:"token_sha256,omitempty"`
 	// Works like PauseJobRequest.request_id, scoped to the grant's name.
-	RequestId     *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// If the name is taken, the new grant takes the old one's place in one step, and the old token is revoked. To replace
+	// the caller's own token, set token_sha256 or overlap too: otherwise a lost response loses the only valid token.
+	// Needs cluster level 4. Since 0.4.0.
+	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
+	// With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1
+	// second to 366 days. Needs cluster level 4. Since 0.4.0.
+	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
+	// Accepts a token_sha256 although that token has been revoked or replaced. Needs cluster level 4. Since 0.4.0.
+	Reinstate     bool `protobuf:"varint,7,opt,name=reinstate,proto3" json:"reinstate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -394,6 +421,27 @@ func (x *CreateGrantRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *CreateGrantRequest) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+func (x *CreateGrantRequest) GetOverlap() *durationpb.Duration {
+	if x != nil {
+		return x.Overlap
+	}
+	return nil
+}
+
+func (x *CreateGrantRequest) GetReinstate() bool {
+	if x != nil {
+		return x.Reinstate
+	}
+	return false
 }
 
 type CreateGrantResponse struct {
@@ -819,8 +867,8 @@ func (x *WhoAmIResponse) GetIndex() uint64 {
 
 type SetAccessModeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// To switch to ENFORCE, the caller must be an admin of all namespaces: through a grant, or through the admin token
-	// file of the node that it calls.
+	// ENFORCE needs an admin of all namespaces who can sign in at the called node, and who does not expire: through a
+	// grant, or through that node's admin token file.
 	Mode AccessMode `protobuf:"varint,1,opt,name=mode,proto3,enum=raftsched.v1.AccessMode" json:"mode,omitempty"`
 	// Works like PauseJobRequest.request_id.
 	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
@@ -966,7 +1014,7 @@ type Refusal struct {
 	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	// Such as "CreateJob".
 	Call string `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
-	// The error message of the latest refusal.
+	// The error message of the latest refusal. In OBSERVE mode, it may instead say how ENFORCE would change the call.
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Count         uint64                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	LastTime      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
@@ -1096,7 +1144,7 @@ var File_raftsched_v1_access_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/access.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x16raftsched/v1/job.proto\"\xee\x02\n" +
+	"\x19raftsched/v1/access.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x16raftsched/v1/job.proto\"\xce\x03\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.raftsched.v1.GrantKindR\x04kind\x12&\n" +
@@ -1110,14 +1158,19 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\astreams\x18\t \x01(\rR\astreams\x12;\n" +
 	"\vcreate_time\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime\"\xcf\x01\n" +
+	"createTime\x12\x18\n" +
+	"\aexpired\x18\v \x01(\bR\aexpired\x12D\n" +
+	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xbc\x02\n" +
 	"\x12CreateGrantRequest\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x128\n" +
 	"\n" +
 	"expires_in\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\texpiresIn\x12!\n" +
 	"\ftoken_sha256\x18\x03 \x01(\tR\vtokenSha256\x12\"\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
+	"\areplace\x18\x05 \x01(\bR\areplace\x123\n" +
+	"\aoverlap\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12\x1c\n" +
+	"\treinstate\x18\a \x01(\bR\treinstateB\r\n" +
 	"\v_request_id\"l\n" +
 	"\x13CreateGrantResponse\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x12\x14\n" +
@@ -1238,37 +1291,39 @@ var file_raftsched_v1_access_proto_depIdxs = []int32{
 	0,  // 1: raftsched.v1.Grant.role:type_name -> raftsched.v1.Role
 	17, // 2: raftsched.v1.Grant.expire_time:type_name -> google.protobuf.Timestamp
 	17, // 3: raftsched.v1.Grant.create_time:type_name -> google.protobuf.Timestamp
-	3,  // 4: raftsched.v1.CreateGrantRequest.grant:type_name -> raftsched.v1.Grant
-	18, // 5: raftsched.v1.CreateGrantRequest.expires_in:type_name -> google.protobuf.Duration
-	3,  // 6: raftsched.v1.CreateGrantResponse.grant:type_name -> raftsched.v1.Grant
-	19, // 7: raftsched.v1.ListGrantsRequest.read:type_name -> raftsched.v1.ReadOptions
-	3,  // 8: raftsched.v1.ListGrantsResponse.grants:type_name -> raftsched.v1.Grant
-	19, // 9: raftsched.v1.WhoAmIRequest.read:type_name -> raftsched.v1.ReadOptions
-	20, // 10: raftsched.v1.WhoAmIResponse.caller:type_name -> raftsched.v1.Caller
-	3,  // 11: raftsched.v1.WhoAmIResponse.grant:type_name -> raftsched.v1.Grant
-	1,  // 12: raftsched.v1.WhoAmIResponse.mode:type_name -> raftsched.v1.AccessMode
-	1,  // 13: raftsched.v1.SetAccessModeRequest.mode:type_name -> raftsched.v1.AccessMode
-	1,  // 14: raftsched.v1.SetAccessModeResponse.mode:type_name -> raftsched.v1.AccessMode
-	20, // 15: raftsched.v1.Refusal.caller:type_name -> raftsched.v1.Caller
-	17, // 16: raftsched.v1.Refusal.last_time:type_name -> google.protobuf.Timestamp
-	15, // 17: raftsched.v1.ListRefusalsResponse.refusals:type_name -> raftsched.v1.Refusal
-	4,  // 18: raftsched.v1.AccessService.CreateGrant:input_type -> raftsched.v1.CreateGrantRequest
-	6,  // 19: raftsched.v1.AccessService.ListGrants:input_type -> raftsched.v1.ListGrantsRequest
-	8,  // 20: raftsched.v1.AccessService.RevokeGrant:input_type -> raftsched.v1.RevokeGrantRequest
-	10, // 21: raftsched.v1.AccessService.WhoAmI:input_type -> raftsched.v1.WhoAmIRequest
-	12, // 22: raftsched.v1.AccessService.SetAccessMode:input_type -> raftsched.v1.SetAccessModeRequest
-	14, // 23: raftsched.v1.AccessService.ListRefusals:input_type -> raftsched.v1.ListRefusalsRequest
-	5,  // 24: raftsched.v1.AccessService.CreateGrant:output_type -> raftsched.v1.CreateGrantResponse
-	7,  // 25: raftsched.v1.AccessService.ListGrants:output_type -> raftsched.v1.ListGrantsResponse
-	9,  // 26: raftsched.v1.AccessService.RevokeGrant:output_type -> raftsched.v1.RevokeGrantResponse
-	11, // 27: raftsched.v1.AccessService.WhoAmI:output_type -> raftsched.v1.WhoAmIResponse
-	13, // 28: raftsched.v1.AccessService.SetAccessMode:output_type -> raftsched.v1.SetAccessModeResponse
-	16, // 29: raftsched.v1.AccessService.ListRefusals:output_type -> raftsched.v1.ListRefusalsResponse
-	24, // [24:30] is the sub-list for method output_type
-	18, // [18:24] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 4: raftsched.v1.Grant.overlap_end_time:type_name -> google.protobuf.Timestamp
+	3,  // 5: raftsched.v1.CreateGrantRequest.grant:type_name -> raftsched.v1.Grant
+	18, // 6: raftsched.v1.CreateGrantRequest.expires_in:type_name -> google.protobuf.Duration
+	18, // 7: raftsched.v1.CreateGrantRequest.overlap:type_name -> google.protobuf.Duration
+	3,  // 8: raftsched.v1.CreateGrantResponse.grant:type_name -> raftsched.v1.Grant
+	19, // 9: raftsched.v1.ListGrantsRequest.read:type_name -> raftsched.v1.ReadOptions
+	3,  // 10: raftsched.v1.ListGrantsResponse.grants:type_name -> raftsched.v1.Grant
+	19, // 11: raftsched.v1.WhoAmIRequest.read:type_name -> raftsched.v1.ReadOptions
+	20, // 12: raftsched.v1.WhoAmIResponse.caller:type_name -> raftsched.v1.Caller
+	3,  // 13: raftsched.v1.WhoAmIResponse.grant:type_name -> raftsched.v1.Grant
+	1,  // 14: raftsched.v1.WhoAmIResponse.mode:type_name -> raftsched.v1.AccessMode
+	1,  // 15: raftsched.v1.SetAccessModeRequest.mode:type_name -> raftsched.v1.AccessMode
+	1,  // 16: raftsched.v1.SetAccessModeResponse.mode:type_name -> raftsched.v1.AccessMode
+	20, // 17: raftsched.v1.Refusal.caller:type_name -> raftsched.v1.Caller
+	17, // 18: raftsched.v1.Refusal.last_time:type_name -> google.protobuf.Timestamp
+	15, // 19: raftsched.v1.ListRefusalsResponse.refusals:type_name -> raftsched.v1.Refusal
+	4,  // 20: raftsched.v1.AccessService.CreateGrant:input_type -> raftsched.v1.CreateGrantRequest
+	6,  // 21: raftsched.v1.AccessService.ListGrants:input_type -> raftsched.v1.ListGrantsRequest
+	8,  // 22: raftsched.v1.AccessService.RevokeGrant:input_type -> raftsched.v1.RevokeGrantRequest
+	10, // 23: raftsched.v1.AccessService.WhoAmI:input_type -> raftsched.v1.WhoAmIRequest
+	12, // 24: raftsched.v1.AccessService.SetAccessMode:input_type -> raftsched.v1.SetAccessModeRequest
+	14, // 25: raftsched.v1.AccessService.ListRefusals:input_type -> raftsched.v1.ListRefusalsRequest
+	5,  // 26: raftsched.v1.AccessService.CreateGrant:output_type -> raftsched.v1.CreateGrantResponse
+	7,  // 27: raftsched.v1.AccessService.ListGrants:output_type -> raftsched.v1.ListGrantsResponse
+	9,  // 28: raftsched.v1.AccessService.RevokeGrant:output_type -> raftsched.v1.RevokeGrantResponse
+	11, // 29: raftsched.v1.AccessService.WhoAmI:output_type -> raftsched.v1.WhoAmIResponse
+	13, // 30: raftsched.v1.AccessService.SetAccessMode:output_type -> raftsched.v1.SetAccessModeResponse
+	16, // 31: raftsched.v1.AccessService.ListRefusals:output_type -> raftsched.v1.ListRefusalsResponse
+	26, // [26:32] is the sub-list for method output_type
+	20, // [20:26] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_access_proto_init() }

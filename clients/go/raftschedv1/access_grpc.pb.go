@@ -34,11 +34,12 @@ const (
 // Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
 // cluster level 3. Since 0.3.0.
 type AccessServiceClient interface {
-	// Creates a grant, which gives a role to a new token, a client certificate or a person.
+	// Creates or replaces a grant, which gives a role to a token, a client certificate or a person.
 	CreateGrant(ctx context.Context, in *CreateGrantRequest, opts ...grpc.CallOption) (*CreateGrantResponse, error)
 	// Lists grants by name. Neither tokens nor their hashes are shown.
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsResponse, error)
-	// Removes a grant, and ends the streams that were opened with it.
+	// Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+	// enforces roles.
 	RevokeGrant(ctx context.Context, in *RevokeGrantRequest, opts ...grpc.CallOption) (*RevokeGrantResponse, error)
 	// Returns the caller's name, its role and the calls that it may make.
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
@@ -123,11 +124,12 @@ func (c *accessServiceClient) ListRefusals(ctx context.Context, in *ListRefusals
 // Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
 // cluster level 3. Since 0.3.0.
 type AccessServiceServer interface {
-	// Creates a grant, which gives a role to a new token, a client certificate or a person.
+	// Creates or replaces a grant, which gives a role to a token, a client certificate or a person.
 	CreateGrant(context.Context, *CreateGrantRequest) (*CreateGrantResponse, error)
 	// Lists grants by name. Neither tokens nor their hashes are shown.
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsResponse, error)
-	// Removes a grant, and ends the streams that were opened with it.
+	// Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+	// enforces roles.
 	RevokeGrant(context.Context, *RevokeGrantRequest) (*RevokeGrantResponse, error)
 	// Returns the caller's name, its role and the calls that it may make.
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)

@@ -58,6 +58,8 @@ const (
 	// The node that serves the request has no leader. This alarm appears only in ListAlerts, because recording and
 	// delivering it would need a quorum.
 	AlertKind_ALERT_KIND_NO_QUORUM AlertKind = 28
+	// A token or another grant expires soon, or has expired within the last day. From cluster level 4 on.
+	AlertKind_ALERT_KIND_GRANT_EXPIRING AlertKind = 40
 )
 
 // Enum value maps for AlertKind.
@@ -80,6 +82,7 @@ var (
 		26: "ALERT_KIND_NODE_BEHIND",
 		27: "ALERT_KIND_CLOCK",
 		28: "ALERT_KIND_NO_QUORUM",
+		40: "ALERT_KIND_GRANT_EXPIRING",
 	}
 	AlertKind_value = map[string]int32{
 		"ALERT_KIND_UNSPECIFIED":           0,
@@ -99,6 +102,7 @@ var (
 		"ALERT_KIND_NODE_BEHIND":           26,
 		"ALERT_KIND_CLOCK":                 27,
 		"ALERT_KIND_NO_QUORUM":             28,
+		"ALERT_KIND_GRANT_EXPIRING":        40,
 	}
 )
 
@@ -339,10 +343,12 @@ type Alert struct {
 	// The first part of the execution's latest error.
 	Error string `protobuf:"bytes,18,opt,name=error,proto3" json:"error,omitempty"`
 	// Set if the job is a step of a workflow, from cluster level 3 on. workflow_name is empty for an unnamed workflow.
-	WorkflowId    uint64   `protobuf:"varint,19,opt,name=workflow_id,json=workflowId,proto3" json:"workflow_id,omitempty"`
-	WorkflowName  string   `protobuf:"bytes,20,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
-	StepName      string   `protobuf:"bytes,21,opt,name=step_name,json=stepName,proto3" json:"step_name,omitempty"`
-	End           AlertEnd `protobuf:"varint,22,opt,name=end,proto3,enum=raftsched.v1.AlertEnd" json:"end,omitempty"`
+	WorkflowId   uint64   `protobuf:"varint,19,opt,name=workflow_id,json=workflowId,proto3" json:"workflow_id,omitempty"`
+	WorkflowName string   `protobuf:"bytes,20,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
+	StepName     string   `protobuf:"bytes,21,opt,name=step_name,json=stepName,proto3" json:"step_name,omitempty"`
+	End          AlertEnd `protobuf:"varint,22,opt,name=end,proto3,enum=raftsched.v1.AlertEnd" json:"end,omitempty"`
+	// For GRANT_EXPIRING: the grant's name. Since 0.4.0.
+	Grant         string `protobuf:"bytes,23,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -529,6 +535,13 @@ func (x *Alert) GetEnd() AlertEnd {
 		return x.End
 	}
 	return AlertEnd_ALERT_END_UNSPECIFIED
+}
+
+func (x *Alert) GetGrant() string {
+	if x != nil {
+		return x.Grant
+	}
+	return ""
 }
 
 // A rule watches the jobs in its namespace that match every selector that is set: job_id, job_name, labels, queue and
@@ -2113,7 +2126,7 @@ var File_raftsched_v1_alert_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/alert.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xf5\x05\n" +
+	"\x18raftsched/v1/alert.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\x8b\x06\n" +
 	"\x05Alert\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.raftsched.v1.AlertKindR\x04kind\x12\x18\n" +
@@ -2141,7 +2154,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"workflowId\x12#\n" +
 	"\rworkflow_name\x18\x14 \x01(\tR\fworkflowName\x12\x1b\n" +
 	"\tstep_name\x18\x15 \x01(\tR\bstepName\x12(\n" +
-	"\x03end\x18\x16 \x01(\x0e2\x16.raftsched.v1.AlertEndR\x03end\"\xf2\x03\n" +
+	"\x03end\x18\x16 \x01(\x0e2\x16.raftsched.v1.AlertEndR\x03end\x12\x14\n" +
+	"\x05grant\x18\x17 \x01(\tR\x05grant\"\xf2\x03\n" +
 	"\tAlertRule\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -2280,7 +2294,7 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"deliveries\x18\x01 \x03(\v2\x1b.raftsched.v1.AlertDeliveryR\n" +
 	"deliveries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\xf1\x03\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\x90\x04\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ALERT_KIND_STARTS_LATE\x10\x01\x12\x1c\n" +
@@ -2298,7 +2312,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x14ALERT_KIND_NODE_DOWN\x10\x19\x12\x1a\n" +
 	"\x16ALERT_KIND_NODE_BEHIND\x10\x1a\x12\x14\n" +
 	"\x10ALERT_KIND_CLOCK\x10\x1b\x12\x18\n" +
-	"\x14ALERT_KIND_NO_QUORUM\x10\x1c*t\n" +
+	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\x1d\n" +
+	"\x19ALERT_KIND_GRANT_EXPIRING\x10(*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALERT_END_JOB_SUCCEEDED\x10\x01\x12\x17\n" +

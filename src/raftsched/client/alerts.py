@@ -49,6 +49,7 @@ class AlertKind(StrEnum):
     TOO_MANY_DEAD_LETTERS = "TOO_MANY_DEAD_LETTERS"
     NODE_DOWN = "NODE_DOWN"
     NODE_BEHIND = "NODE_BEHIND"
+    GRANT_EXPIRING = "GRANT_EXPIRING"
     CLOCK = "CLOCK"
     NO_QUORUM = "NO_QUORUM"
 
@@ -126,6 +127,8 @@ class Alert:
     workflow_name: str = ""
     step_name: str = ""
     end: AlertEnd | None = None
+    # For GRANT_EXPIRING: the grant's name.
+    grant: str = ""
 
 
 @frozen()

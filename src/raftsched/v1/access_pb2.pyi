@@ -48,7 +48,7 @@ GRANT_KIND_CERTIFICATE: GrantKind
 GRANT_KIND_PERSON: GrantKind
 
 class Grant(_message.Message):
-    __slots__ = ("name", "kind", "role", "namespace", "queues", "expire_time", "note", "calls_per_s", "streams", "create_time")
+    __slots__ = ("name", "kind", "role", "namespace", "queues", "expire_time", "note", "calls_per_s", "streams", "create_time", "expired", "overlap_end_time")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -59,6 +59,8 @@ class Grant(_message.Message):
     CALLS_PER_S_FIELD_NUMBER: _ClassVar[int]
     STREAMS_FIELD_NUMBER: _ClassVar[int]
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    OVERLAP_END_TIME_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: GrantKind
     role: Role
@@ -69,19 +71,27 @@ class Grant(_message.Message):
     calls_per_s: int
     streams: int
     create_time: _timestamp_pb2.Timestamp
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[GrantKind, str]] = ..., role: _Optional[_Union[Role, str]] = ..., namespace: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., calls_per_s: _Optional[int] = ..., streams: _Optional[int] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    expired: bool
+    overlap_end_time: _timestamp_pb2.Timestamp
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[GrantKind, str]] = ..., role: _Optional[_Union[Role, str]] = ..., namespace: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., calls_per_s: _Optional[int] = ..., streams: _Optional[int] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., expired: bool = ..., overlap_end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class CreateGrantRequest(_message.Message):
-    __slots__ = ("grant", "expires_in", "token_sha256", "request_id")
+    __slots__ = ("grant", "expires_in", "token_sha256", "request_id", "replace", "overlap", "reinstate")
     GRANT_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_IN_FIELD_NUMBER: _ClassVar[int]
     TOKEN_SHA256_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    REPLACE_FIELD_NUMBER: _ClassVar[int]
+    OVERLAP_FIELD_NUMBER: _ClassVar[int]
+    REINSTATE_FIELD_NUMBER: _ClassVar[int]
     grant: Grant
     expires_in: _duration_pb2.Duration
     token_sha256: str
     request_id: str
-    def __init__(self, grant: _Optional[_Union[Grant, _Mapping]] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., token_sha256: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+    replace: bool
+    overlap: _duration_pb2.Duration
+    reinstate: bool
+    def __init__(self, grant: _Optional[_Union[Grant, _Mapping]] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., token_sha256: _Optional[str] = ..., request_id: _Optional[str] = ..., replace: bool = ..., overlap: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reinstate: bool = ...) -> None: ...
 
 class CreateGrantResponse(_message.Message):
     __slots__ = ("grant", "token", "index")

@@ -74,7 +74,7 @@ class AccessServiceServicer(object):
     """
 
     def CreateGrant(self, request, context):
-        """Creates a grant, which gives a role to a new token, a client certificate or a person.
+        """Creates or replaces a grant, which gives a role to a token, a client certificate or a person.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -88,7 +88,8 @@ class AccessServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RevokeGrant(self, request, context):
-        """Removes a grant, and ends the streams that were opened with it.
+        """Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+        enforces roles.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

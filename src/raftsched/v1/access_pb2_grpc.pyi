@@ -36,11 +36,13 @@ class AccessServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AccessServiceAsyncStub: ...
     CreateGrant: _grpc.UnaryUnaryMultiCallable[_access_pb2.CreateGrantRequest, _access_pb2.CreateGrantResponse]
-    """Creates a grant, which gives a role to a new token, a client certificate or a person."""
+    """Creates or replaces a grant, which gives a role to a token, a client certificate or a person."""
     ListGrants: _grpc.UnaryUnaryMultiCallable[_access_pb2.ListGrantsRequest, _access_pb2.ListGrantsResponse]
     """Lists grants by name. Neither tokens nor their hashes are shown."""
     RevokeGrant: _grpc.UnaryUnaryMultiCallable[_access_pb2.RevokeGrantRequest, _access_pb2.RevokeGrantResponse]
-    """Removes a grant, and ends the streams that were opened with it."""
+    """Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+    enforces roles.
+    """
     WhoAmI: _grpc.UnaryUnaryMultiCallable[_access_pb2.WhoAmIRequest, _access_pb2.WhoAmIResponse]
     """Returns the caller's name, its role and the calls that it may make."""
     SetAccessMode: _grpc.UnaryUnaryMultiCallable[_access_pb2.SetAccessModeRequest, _access_pb2.SetAccessModeResponse]
@@ -56,11 +58,13 @@ class AccessServiceAsyncStub(AccessServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateGrant: _aio.UnaryUnaryMultiCallable[_access_pb2.CreateGrantRequest, _access_pb2.CreateGrantResponse]  # type: ignore[assignment]
-    """Creates a grant, which gives a role to a new token, a client certificate or a person."""
+    """Creates or replaces a grant, which gives a role to a token, a client certificate or a person."""
     ListGrants: _aio.UnaryUnaryMultiCallable[_access_pb2.ListGrantsRequest, _access_pb2.ListGrantsResponse]  # type: ignore[assignment]
     """Lists grants by name. Neither tokens nor their hashes are shown."""
     RevokeGrant: _aio.UnaryUnaryMultiCallable[_access_pb2.RevokeGrantRequest, _access_pb2.RevokeGrantResponse]  # type: ignore[assignment]
-    """Removes a grant, and ends the streams that were opened with it."""
+    """Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+    enforces roles.
+    """
     WhoAmI: _aio.UnaryUnaryMultiCallable[_access_pb2.WhoAmIRequest, _access_pb2.WhoAmIResponse]  # type: ignore[assignment]
     """Returns the caller's name, its role and the calls that it may make."""
     SetAccessMode: _aio.UnaryUnaryMultiCallable[_access_pb2.SetAccessModeRequest, _access_pb2.SetAccessModeResponse]  # type: ignore[assignment]
@@ -79,7 +83,7 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.CreateGrantRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.CreateGrantResponse, _abc.Awaitable[_access_pb2.CreateGrantResponse]]:
-        """Creates a grant, which gives a role to a new token, a client certificate or a person."""
+        """Creates or replaces a grant, which gives a role to a token, a client certificate or a person."""
 
     @_abc_1.abstractmethod
     def ListGrants(
@@ -95,7 +99,9 @@ class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _access_pb2.RevokeGrantRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_access_pb2.RevokeGrantResponse, _abc.Awaitable[_access_pb2.RevokeGrantResponse]]:
-        """Removes a grant, and ends the streams that were opened with it."""
+        """Removes a grant, and ends the streams that were opened with it. Refused for the last admin of a cluster that
+        enforces roles.
+        """
 
     @_abc_1.abstractmethod
     def WhoAmI(

@@ -76,6 +76,11 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.AlertChannel.health": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.AlertChannel.secret_file": NewField("0.3.0"),
     "raftsched.v1.BulkAction.due_jobs": NewField("0.3.0"),
+    "raftsched.v1.CreateGrantRequest.replace": NewField("0.4.0"),
+    "raftsched.v1.CreateGrantRequest.overlap": NewField("0.4.0"),
+    "raftsched.v1.CreateGrantRequest.reinstate": NewField("0.4.0"),
+    "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
+    "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }
 
 
