@@ -60,6 +60,9 @@ const (
 	AlertKind_ALERT_KIND_NO_QUORUM AlertKind = 28
 	// A token or another grant expires soon, or has expired within the last day. From cluster level 4 on.
 	AlertKind_ALERT_KIND_GRANT_EXPIRING AlertKind = 40
+	// A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files that do not work.
+	// Since 0.4.0.
+	AlertKind_ALERT_KIND_CREDENTIAL_UNUSABLE AlertKind = 41
 )
 
 // Enum value maps for AlertKind.
@@ -83,6 +86,7 @@ var (
 		27: "ALERT_KIND_CLOCK",
 		28: "ALERT_KIND_NO_QUORUM",
 		40: "ALERT_KIND_GRANT_EXPIRING",
+		41: "ALERT_KIND_CREDENTIAL_UNUSABLE",
 	}
 	AlertKind_value = map[string]int32{
 		"ALERT_KIND_UNSPECIFIED":           0,
@@ -103,6 +107,7 @@ var (
 		"ALERT_KIND_CLOCK":                 27,
 		"ALERT_KIND_NO_QUORUM":             28,
 		"ALERT_KIND_GRANT_EXPIRING":        40,
+		"ALERT_KIND_CREDENTIAL_UNUSABLE":   41,
 	}
 )
 
@@ -2294,7 +2299,7 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"deliveries\x18\x01 \x03(\v2\x1b.raftsched.v1.AlertDeliveryR\n" +
 	"deliveries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index*\x90\x04\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index*\xb4\x04\n" +
 	"\tAlertKind\x12\x1a\n" +
 	"\x16ALERT_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16ALERT_KIND_STARTS_LATE\x10\x01\x12\x1c\n" +
@@ -2313,7 +2318,8 @@ const file_raftsched_v1_alert_proto_rawDesc = "" +
 	"\x16ALERT_KIND_NODE_BEHIND\x10\x1a\x12\x14\n" +
 	"\x10ALERT_KIND_CLOCK\x10\x1b\x12\x18\n" +
 	"\x14ALERT_KIND_NO_QUORUM\x10\x1c\x12\x1d\n" +
-	"\x19ALERT_KIND_GRANT_EXPIRING\x10(*t\n" +
+	"\x19ALERT_KIND_GRANT_EXPIRING\x10(\x12\"\n" +
+	"\x1eALERT_KIND_CREDENTIAL_UNUSABLE\x10)*t\n" +
 	"\bAlertEnd\x12\x19\n" +
 	"\x15ALERT_END_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ALERT_END_JOB_SUCCEEDED\x10\x01\x12\x17\n" +

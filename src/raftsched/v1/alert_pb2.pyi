@@ -30,6 +30,7 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_CLOCK: _ClassVar[AlertKind]
     ALERT_KIND_NO_QUORUM: _ClassVar[AlertKind]
     ALERT_KIND_GRANT_EXPIRING: _ClassVar[AlertKind]
+    ALERT_KIND_CREDENTIAL_UNUSABLE: _ClassVar[AlertKind]
 
 class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -71,6 +72,7 @@ ALERT_KIND_NODE_BEHIND: AlertKind
 ALERT_KIND_CLOCK: AlertKind
 ALERT_KIND_NO_QUORUM: AlertKind
 ALERT_KIND_GRANT_EXPIRING: AlertKind
+ALERT_KIND_CREDENTIAL_UNUSABLE: AlertKind
 ALERT_END_UNSPECIFIED: AlertEnd
 ALERT_END_JOB_SUCCEEDED: AlertEnd
 ALERT_END_JOB_ENDED: AlertEnd
