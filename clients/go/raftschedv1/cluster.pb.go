@@ -23,6 +23,184 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ProtectionState int32
+
+const (
+	ProtectionState_PROTECTION_STATE_UNSPECIFIED ProtectionState = 0
+	// Every port of every member authenticates its callers, and is encrypted or listens only on loopback.
+	ProtectionState_PROTECTION_STATE_PROTECTED   ProtectionState = 1
+	ProtectionState_PROTECTION_STATE_UNPROTECTED ProtectionState = 2
+	// The known ports are protected, but those of some member are unknown.
+	ProtectionState_PROTECTION_STATE_UNKNOWN ProtectionState = 3
+)
+
+// Enum value maps for ProtectionState.
+var (
+	ProtectionState_name = map[int32]string{
+		0: "PROTECTION_STATE_UNSPECIFIED",
+		1: "PROTECTION_STATE_PROTECTED",
+		2: "PROTECTION_STATE_UNPROTECTED",
+		3: "PROTECTION_STATE_UNKNOWN",
+	}
+	ProtectionState_value = map[string]int32{
+		"PROTECTION_STATE_UNSPECIFIED": 0,
+		"PROTECTION_STATE_PROTECTED":   1,
+		"PROTECTION_STATE_UNPROTECTED": 2,
+		"PROTECTION_STATE_UNKNOWN":     3,
+	}
+)
+
+func (x ProtectionState) Enum() *ProtectionState {
+	p := new(ProtectionState)
+	*p = x
+	return p
+}
+
+func (x ProtectionState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ProtectionState) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_cluster_proto_enumTypes[0].Descriptor()
+}
+
+func (ProtectionState) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_cluster_proto_enumTypes[0]
+}
+
+func (x ProtectionState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ProtectionState.Descriptor instead.
+func (ProtectionState) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+// What a caller needs in order to use a port.
+type PortCallers int32
+
+const (
+	PortCallers_PORT_CALLERS_UNSPECIFIED PortCallers = 0
+	PortCallers_PORT_CALLERS_ANYONE      PortCallers = 1
+	// A role, which a token, a certificate or a person may have.
+	PortCallers_PORT_CALLERS_ROLE PortCallers = 2
+	// A certificate from the node's CA.
+	PortCallers_PORT_CALLERS_CERTIFICATE          PortCallers = 3
+	PortCallers_PORT_CALLERS_CERTIFICATE_AND_ROLE PortCallers = 4
+	PortCallers_PORT_CALLERS_CLUSTER_SECRET       PortCallers = 5
+)
+
+// Enum value maps for PortCallers.
+var (
+	PortCallers_name = map[int32]string{
+		0: "PORT_CALLERS_UNSPECIFIED",
+		1: "PORT_CALLERS_ANYONE",
+		2: "PORT_CALLERS_ROLE",
+		3: "PORT_CALLERS_CERTIFICATE",
+		4: "PORT_CALLERS_CERTIFICATE_AND_ROLE",
+		5: "PORT_CALLERS_CLUSTER_SECRET",
+	}
+	PortCallers_value = map[string]int32{
+		"PORT_CALLERS_UNSPECIFIED":          0,
+		"PORT_CALLERS_ANYONE":               1,
+		"PORT_CALLERS_ROLE":                 2,
+		"PORT_CALLERS_CERTIFICATE":          3,
+		"PORT_CALLERS_CERTIFICATE_AND_ROLE": 4,
+		"PORT_CALLERS_CLUSTER_SECRET":       5,
+	}
+)
+
+func (x PortCallers) Enum() *PortCallers {
+	p := new(PortCallers)
+	*p = x
+	return p
+}
+
+func (x PortCallers) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PortCallers) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_cluster_proto_enumTypes[1].Descriptor()
+}
+
+func (PortCallers) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_cluster_proto_enumTypes[1]
+}
+
+func (x PortCallers) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PortCallers.Descriptor instead.
+func (PortCallers) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{1}
+}
+
+type ProtectionGapKind int32
+
+const (
+	ProtectionGapKind_PROTECTION_GAP_KIND_UNSPECIFIED ProtectionGapKind = 0
+	// The ports of a member are unknown.
+	ProtectionGapKind_PROTECTION_GAP_KIND_UNKNOWN_NODE ProtectionGapKind = 1
+	// A peer port admits anyone.
+	ProtectionGapKind_PROTECTION_GAP_KIND_PEER_PORT ProtectionGapKind = 2
+	// A client port or an HTTP port admits anyone.
+	ProtectionGapKind_PROTECTION_GAP_KIND_ROLES ProtectionGapKind = 3
+	// A client port or an HTTP port that other machines can reach is not encrypted.
+	ProtectionGapKind_PROTECTION_GAP_KIND_ENCRYPTION ProtectionGapKind = 4
+	// The members protect a port in different ways.
+	ProtectionGapKind_PROTECTION_GAP_KIND_DIFFERENCE ProtectionGapKind = 5
+)
+
+// Enum value maps for ProtectionGapKind.
+var (
+	ProtectionGapKind_name = map[int32]string{
+		0: "PROTECTION_GAP_KIND_UNSPECIFIED",
+		1: "PROTECTION_GAP_KIND_UNKNOWN_NODE",
+		2: "PROTECTION_GAP_KIND_PEER_PORT",
+		3: "PROTECTION_GAP_KIND_ROLES",
+		4: "PROTECTION_GAP_KIND_ENCRYPTION",
+		5: "PROTECTION_GAP_KIND_DIFFERENCE",
+	}
+	ProtectionGapKind_value = map[string]int32{
+		"PROTECTION_GAP_KIND_UNSPECIFIED":  0,
+		"PROTECTION_GAP_KIND_UNKNOWN_NODE": 1,
+		"PROTECTION_GAP_KIND_PEER_PORT":    2,
+		"PROTECTION_GAP_KIND_ROLES":        3,
+		"PROTECTION_GAP_KIND_ENCRYPTION":   4,
+		"PROTECTION_GAP_KIND_DIFFERENCE":   5,
+	}
+)
+
+func (x ProtectionGapKind) Enum() *ProtectionGapKind {
+	p := new(ProtectionGapKind)
+	*p = x
+	return p
+}
+
+func (x ProtectionGapKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ProtectionGapKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_cluster_proto_enumTypes[2].Descriptor()
+}
+
+func (ProtectionGapKind) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_cluster_proto_enumTypes[2]
+}
+
+func (x ProtectionGapKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ProtectionGapKind.Descriptor instead.
+func (ProtectionGapKind) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
 type Verdict int32
 
 const (
@@ -60,11 +238,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[0].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[3].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[0]
+	return &file_raftsched_v1_cluster_proto_enumTypes[3]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -73,7 +251,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{0}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 type HealthProblemKind int32
@@ -134,11 +312,11 @@ func (x HealthProblemKind) String() string {
 }
 
 func (HealthProblemKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[1].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[4].Descriptor()
 }
 
 func (HealthProblemKind) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[1]
+	return &file_raftsched_v1_cluster_proto_enumTypes[4]
 }
 
 func (x HealthProblemKind) Number() protoreflect.EnumNumber {
@@ -147,7 +325,7 @@ func (x HealthProblemKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HealthProblemKind.Descriptor instead.
 func (HealthProblemKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 type AlarmKind int32
@@ -199,11 +377,11 @@ func (x AlarmKind) String() string {
 }
 
 func (AlarmKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[2].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[5].Descriptor()
 }
 
 func (AlarmKind) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[2]
+	return &file_raftsched_v1_cluster_proto_enumTypes[5]
 }
 
 func (x AlarmKind) Number() protoreflect.EnumNumber {
@@ -212,7 +390,7 @@ func (x AlarmKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AlarmKind.Descriptor instead.
 func (AlarmKind) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 type NodeHealth int32
@@ -272,11 +450,11 @@ func (x NodeHealth) String() string {
 }
 
 func (NodeHealth) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[3].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[6].Descriptor()
 }
 
 func (NodeHealth) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[3]
+	return &file_raftsched_v1_cluster_proto_enumTypes[6]
 }
 
 func (x NodeHealth) Number() protoreflect.EnumNumber {
@@ -285,7 +463,7 @@ func (x NodeHealth) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeHealth.Descriptor instead.
 func (NodeHealth) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 type NodeRole int32
@@ -322,11 +500,11 @@ func (x NodeRole) String() string {
 }
 
 func (NodeRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[4].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[7].Descriptor()
 }
 
 func (NodeRole) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[4]
+	return &file_raftsched_v1_cluster_proto_enumTypes[7]
 }
 
 func (x NodeRole) Number() protoreflect.EnumNumber {
@@ -335,7 +513,7 @@ func (x NodeRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeRole.Descriptor instead.
 func (NodeRole) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 type VerificationState int32
@@ -388,11 +566,11 @@ func (x VerificationState) String() string {
 }
 
 func (VerificationState) Descriptor() protoreflect.EnumDescriptor {
-	return file_raftsched_v1_cluster_proto_enumTypes[5].Descriptor()
+	return file_raftsched_v1_cluster_proto_enumTypes[8].Descriptor()
 }
 
 func (VerificationState) Type() protoreflect.EnumType {
-	return &file_raftsched_v1_cluster_proto_enumTypes[5]
+	return &file_raftsched_v1_cluster_proto_enumTypes[8]
 }
 
 func (x VerificationState) Number() protoreflect.EnumNumber {
@@ -401,7 +579,7 @@ func (x VerificationState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VerificationState.Descriptor instead.
 func (VerificationState) EnumDescriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 type GetStatusRequest struct {
@@ -489,7 +667,8 @@ type GetStatusResponse struct {
 	HighestLevel uint32 `protobuf:"varint,25,opt,name=highest_level,json=highestLevel,proto3" json:"highest_level,omitempty"`
 	// One sentence for each member that prevents the level from rising.
 	LevelHeldBackBy []string `protobuf:"bytes,26,rep,name=level_held_back_by,json=levelHeldBackBy,proto3" json:"level_held_back_by,omitempty"`
-	// One sentence for each risk on this node that does not raise an alarm, such as listening without TLS.
+	// One sentence for each risk on this node that does not raise an alarm, such as listening without TLS. The gaps in
+	// `protection` that are warnings follow, if the caller may see them.
 	Warnings []string `protobuf:"bytes,27,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// How far the replicated clock is ahead of the nodes' clocks. Unset if that is 2 s or less.
 	ClockAhead *durationpb.Duration `protobuf:"bytes,30,opt,name=clock_ahead,json=clockAhead,proto3" json:"clock_ahead,omitempty"`
@@ -498,7 +677,9 @@ type GetStatusResponse struct {
 	ClockSetBackBy   *durationpb.Duration   `protobuf:"bytes,32,opt,name=clock_set_back_by,json=clockSetBackBy,proto3" json:"clock_set_back_by,omitempty"`
 	// The members that must contact this node before it may count towards a quorum. Only a node that has started with a
 	// new disk waits in this way. Since 0.3.0.
-	WaitsFor      []uint32 `protobuf:"varint,33,rep,packed,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	WaitsFor []uint32 `protobuf:"varint,33,rep,packed,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// Unset if roles are enforced and the caller is not an admin of all namespaces. Since 0.4.0.
+	Protection    *Protection `protobuf:"bytes,34,opt,name=protection,proto3" json:"protection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -750,6 +931,322 @@ func (x *GetStatusResponse) GetWaitsFor() []uint32 {
 	return nil
 }
 
+func (x *GetStatusResponse) GetProtection() *Protection {
+	if x != nil {
+		return x.Protection
+	}
+	return nil
+}
+
+// Who may call the ports of all members, and what is left to do to protect them.
+type Protection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State ProtectionState        `protobuf:"varint,1,opt,name=state,proto3,enum=raftsched.v1.ProtectionState" json:"state,omitempty"`
+	// The state in a sentence.
+	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
+	// The replicated access mode. A node's own settings may enforce roles in spite of it.
+	AccessMode AccessMode `protobuf:"varint,3,opt,name=access_mode,json=accessMode,proto3,enum=raftsched.v1.AccessMode" json:"access_mode,omitempty"`
+	// One entry for each member, ascending by id.
+	Nodes []*NodePorts `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// In the order in which a running cluster should close them.
+	Gaps          []*ProtectionGap `protobuf:"bytes,5,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Protection) Reset() {
+	*x = Protection{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Protection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Protection) ProtoMessage() {}
+
+func (x *Protection) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Protection.ProtoReflect.Descriptor instead.
+func (*Protection) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Protection) GetState() ProtectionState {
+	if x != nil {
+		return x.State
+	}
+	return ProtectionState_PROTECTION_STATE_UNSPECIFIED
+}
+
+func (x *Protection) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *Protection) GetAccessMode() AccessMode {
+	if x != nil {
+		return x.AccessMode
+	}
+	return AccessMode_ACCESS_MODE_UNSPECIFIED
+}
+
+func (x *Protection) GetNodes() []*NodePorts {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *Protection) GetGaps() []*ProtectionGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+// All ports are unset if the member is not connected to the responding node, or runs a release before 0.4.0.
+type NodePorts struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Node   uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Client *Port                  `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`
+	Peer   *Port                  `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"`
+	// Also unset if the member has no HTTP port.
+	Http *Port `protobuf:"bytes,4,opt,name=http,proto3" json:"http,omitempty"`
+	// True if the member has a cluster secret, even if it still admits nodes without one.
+	HasClusterSecret bool `protobuf:"varint,5,opt,name=has_cluster_secret,json=hasClusterSecret,proto3" json:"has_cluster_secret,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *NodePorts) Reset() {
+	*x = NodePorts{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodePorts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodePorts) ProtoMessage() {}
+
+func (x *NodePorts) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodePorts.ProtoReflect.Descriptor instead.
+func (*NodePorts) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NodePorts) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *NodePorts) GetClient() *Port {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *NodePorts) GetPeer() *Port {
+	if x != nil {
+		return x.Peer
+	}
+	return nil
+}
+
+func (x *NodePorts) GetHttp() *Port {
+	if x != nil {
+		return x.Http
+	}
+	return nil
+}
+
+func (x *NodePorts) GetHasClusterSecret() bool {
+	if x != nil {
+		return x.HasClusterSecret
+	}
+	return false
+}
+
+type Port struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Encrypted bool                   `protobuf:"varint,1,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Callers   PortCallers            `protobuf:"varint,2,opt,name=callers,proto3,enum=raftsched.v1.PortCallers" json:"callers,omitempty"`
+	// True if the port listens only on a loopback address, so that other machines cannot reach it.
+	Loopback      bool `protobuf:"varint,3,opt,name=loopback,proto3" json:"loopback,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Port) Reset() {
+	*x = Port{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Port) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Port) ProtoMessage() {}
+
+func (x *Port) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Port.ProtoReflect.Descriptor instead.
+func (*Port) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Port) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *Port) GetCallers() PortCallers {
+	if x != nil {
+		return x.Callers
+	}
+	return PortCallers_PORT_CALLERS_UNSPECIFIED
+}
+
+func (x *Port) GetLoopback() bool {
+	if x != nil {
+		return x.Loopback
+	}
+	return false
+}
+
+type ProtectionGap struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  ProtectionGapKind      `protobuf:"varint,1,opt,name=kind,proto3,enum=raftsched.v1.ProtectionGapKind" json:"kind,omitempty"`
+	// False for unknown nodes, and for the gaps of a cluster that is open to every caller on loopback only.
+	Warning bool `protobuf:"varint,2,opt,name=warning,proto3" json:"warning,omitempty"`
+	// A sentence that describes the gap.
+	Summary string `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	// A sentence that says what to do, and the next command line to run.
+	NextStep string `protobuf:"bytes,4,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
+	Command  string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	// The members that the gap concerns.
+	Nodes         []uint32 `protobuf:"varint,6,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProtectionGap) Reset() {
+	*x = ProtectionGap{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProtectionGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProtectionGap) ProtoMessage() {}
+
+func (x *ProtectionGap) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProtectionGap.ProtoReflect.Descriptor instead.
+func (*ProtectionGap) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ProtectionGap) GetKind() ProtectionGapKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ProtectionGapKind_PROTECTION_GAP_KIND_UNSPECIFIED
+}
+
+func (x *ProtectionGap) GetWarning() bool {
+	if x != nil {
+		return x.Warning
+	}
+	return false
+}
+
+func (x *ProtectionGap) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *ProtectionGap) GetNextStep() string {
+	if x != nil {
+		return x.NextStep
+	}
+	return ""
+}
+
+func (x *ProtectionGap) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *ProtectionGap) GetNodes() []uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
 type GetHealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Read          *ReadOptions           `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
@@ -759,7 +1256,7 @@ type GetHealthRequest struct {
 
 func (x *GetHealthRequest) Reset() {
 	*x = GetHealthRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[2]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +1268,7 @@ func (x *GetHealthRequest) String() string {
 func (*GetHealthRequest) ProtoMessage() {}
 
 func (x *GetHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[2]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +1281,7 @@ func (x *GetHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetHealthRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetHealthRequest) GetRead() *ReadOptions {
@@ -809,7 +1306,7 @@ type GetHealthResponse struct {
 
 func (x *GetHealthResponse) Reset() {
 	*x = GetHealthResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[3]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +1318,7 @@ func (x *GetHealthResponse) String() string {
 func (*GetHealthResponse) ProtoMessage() {}
 
 func (x *GetHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[3]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +1331,7 @@ func (x *GetHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetHealthResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetHealthResponse) GetVerdict() Verdict {
@@ -898,7 +1395,7 @@ type HealthProblem struct {
 
 func (x *HealthProblem) Reset() {
 	*x = HealthProblem{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[4]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1407,7 @@ func (x *HealthProblem) String() string {
 func (*HealthProblem) ProtoMessage() {}
 
 func (x *HealthProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[4]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1420,7 @@ func (x *HealthProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProblem.ProtoReflect.Descriptor instead.
 func (*HealthProblem) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HealthProblem) GetKind() HealthProblemKind {
@@ -1056,7 +1553,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[5]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1565,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[5]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1578,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Alarm) GetKind() AlarmKind {
@@ -1113,7 +1610,7 @@ type Kept struct {
 
 func (x *Kept) Reset() {
 	*x = Kept{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[6]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1622,7 @@ func (x *Kept) String() string {
 func (*Kept) ProtoMessage() {}
 
 func (x *Kept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[6]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1635,7 @@ func (x *Kept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Kept.ProtoReflect.Descriptor instead.
 func (*Kept) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Kept) GetSkippedRanges() uint64 {
@@ -1196,7 +1693,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[7]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1705,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[7]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1718,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Node) GetId() uint32 {
@@ -1285,7 +1782,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1794,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[8]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1807,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Queue) GetName() string {
@@ -1352,7 +1849,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1861,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[9]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1874,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Worker) GetSession() uint64 {
@@ -1437,7 +1934,7 @@ type StartVerificationRequest struct {
 
 func (x *StartVerificationRequest) Reset() {
 	*x = StartVerificationRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1946,7 @@ func (x *StartVerificationRequest) String() string {
 func (*StartVerificationRequest) ProtoMessage() {}
 
 func (x *StartVerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[10]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1959,7 @@ func (x *StartVerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartVerificationRequest.ProtoReflect.Descriptor instead.
 func (*StartVerificationRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 type StartVerificationResponse struct {
@@ -1476,7 +1973,7 @@ type StartVerificationResponse struct {
 
 func (x *StartVerificationResponse) Reset() {
 	*x = StartVerificationResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1985,7 @@ func (x *StartVerificationResponse) String() string {
 func (*StartVerificationResponse) ProtoMessage() {}
 
 func (x *StartVerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[11]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1998,7 @@ func (x *StartVerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartVerificationResponse.ProtoReflect.Descriptor instead.
 func (*StartVerificationResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StartVerificationResponse) GetIndex() uint64 {
@@ -1519,7 +2016,7 @@ type GetVerificationRequest struct {
 
 func (x *GetVerificationRequest) Reset() {
 	*x = GetVerificationRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +2028,7 @@ func (x *GetVerificationRequest) String() string {
 func (*GetVerificationRequest) ProtoMessage() {}
 
 func (x *GetVerificationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[12]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +2041,7 @@ func (x *GetVerificationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerificationRequest.ProtoReflect.Descriptor instead.
 func (*GetVerificationRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 type GetVerificationResponse struct {
@@ -1573,7 +2070,7 @@ type GetVerificationResponse struct {
 
 func (x *GetVerificationResponse) Reset() {
 	*x = GetVerificationResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +2082,7 @@ func (x *GetVerificationResponse) String() string {
 func (*GetVerificationResponse) ProtoMessage() {}
 
 func (x *GetVerificationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[13]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +2095,7 @@ func (x *GetVerificationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVerificationResponse.ProtoReflect.Descriptor instead.
 func (*GetVerificationResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetVerificationResponse) GetNode() uint32 {
@@ -1683,7 +2180,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +2192,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[14]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +2205,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupRequest) GetWithoutQuorum() bool {
@@ -1727,7 +2224,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +2236,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[15]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +2249,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupResponse) GetData() []byte {
@@ -1777,7 +2274,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +2286,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[16]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +2299,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AddNodeRequest) GetId() uint32 {
@@ -1835,7 +2332,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +2344,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[17]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2357,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AddNodeResponse) GetNodes() []*Node {
@@ -1881,7 +2378,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +2390,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[18]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +2403,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeRequest) GetId() uint32 {
@@ -1932,7 +2429,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2441,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[19]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2454,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveNodeResponse) GetNodes() []*Node {
@@ -1979,7 +2476,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2488,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2501,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransferLeadershipRequest) GetTo() uint32 {
@@ -2030,7 +2527,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2539,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2552,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() uint32 {
@@ -2069,9 +2566,10 @@ var File_raftsched_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x1araftsched/v1/cluster.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"A\n" +
+	"\x1araftsched/v1/cluster.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19raftsched/v1/access.proto\x1a\x16raftsched/v1/job.proto\"A\n" +
 	"\x10GetStatusRequest\x12-\n" +
-	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xed\t\n" +
+	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xa7\n" +
+	"\n" +
 	"\x11GetStatusResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\rR\x06leader\x12\x1d\n" +
@@ -2109,7 +2607,35 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"clockAhead\x12I\n" +
 	"\x13clock_set_back_time\x18\x1f \x01(\v2\x1a.google.protobuf.TimestampR\x10clockSetBackTime\x12D\n" +
 	"\x11clock_set_back_by\x18  \x01(\v2\x19.google.protobuf.DurationR\x0eclockSetBackBy\x12\x1b\n" +
-	"\twaits_for\x18! \x03(\rR\bwaitsFor\"A\n" +
+	"\twaits_for\x18! \x03(\rR\bwaitsFor\x128\n" +
+	"\n" +
+	"protection\x18\" \x01(\v2\x18.raftsched.v1.ProtectionR\n" +
+	"protection\"\xf6\x01\n" +
+	"\n" +
+	"Protection\x123\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1d.raftsched.v1.ProtectionStateR\x05state\x12\x18\n" +
+	"\asummary\x18\x02 \x01(\tR\asummary\x129\n" +
+	"\vaccess_mode\x18\x03 \x01(\x0e2\x18.raftsched.v1.AccessModeR\n" +
+	"accessMode\x12-\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.raftsched.v1.NodePortsR\x05nodes\x12/\n" +
+	"\x04gaps\x18\x05 \x03(\v2\x1b.raftsched.v1.ProtectionGapR\x04gaps\"\xc9\x01\n" +
+	"\tNodePorts\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x12*\n" +
+	"\x06client\x18\x02 \x01(\v2\x12.raftsched.v1.PortR\x06client\x12&\n" +
+	"\x04peer\x18\x03 \x01(\v2\x12.raftsched.v1.PortR\x04peer\x12&\n" +
+	"\x04http\x18\x04 \x01(\v2\x12.raftsched.v1.PortR\x04http\x12,\n" +
+	"\x12has_cluster_secret\x18\x05 \x01(\bR\x10hasClusterSecret\"u\n" +
+	"\x04Port\x12\x1c\n" +
+	"\tencrypted\x18\x01 \x01(\bR\tencrypted\x123\n" +
+	"\acallers\x18\x02 \x01(\x0e2\x19.raftsched.v1.PortCallersR\acallers\x12\x1a\n" +
+	"\bloopback\x18\x03 \x01(\bR\bloopback\"\xc5\x01\n" +
+	"\rProtectionGap\x123\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.raftsched.v1.ProtectionGapKindR\x04kind\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\bR\awarning\x12\x18\n" +
+	"\asummary\x18\x03 \x01(\tR\asummary\x12\x1b\n" +
+	"\tnext_step\x18\x04 \x01(\tR\bnextStep\x12\x18\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\x12\x14\n" +
+	"\x05nodes\x18\x06 \x03(\rR\x05nodes\"A\n" +
 	"\x10GetHealthRequest\x12-\n" +
 	"\x04read\x18\x01 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xad\x01\n" +
 	"\x11GetHealthResponse\x12/\n" +
@@ -2216,7 +2742,26 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
 	"\v_request_id\"4\n" +
 	"\x1aTransferLeadershipResponse\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\rR\x06leader*c\n" +
+	"\x06leader\x18\x01 \x01(\rR\x06leader*\x93\x01\n" +
+	"\x0fProtectionState\x12 \n" +
+	"\x1cPROTECTION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n" +
+	"\x1aPROTECTION_STATE_PROTECTED\x10\x01\x12 \n" +
+	"\x1cPROTECTION_STATE_UNPROTECTED\x10\x02\x12\x1c\n" +
+	"\x18PROTECTION_STATE_UNKNOWN\x10\x03*\xc1\x01\n" +
+	"\vPortCallers\x12\x1c\n" +
+	"\x18PORT_CALLERS_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13PORT_CALLERS_ANYONE\x10\x01\x12\x15\n" +
+	"\x11PORT_CALLERS_ROLE\x10\x02\x12\x1c\n" +
+	"\x18PORT_CALLERS_CERTIFICATE\x10\x03\x12%\n" +
+	"!PORT_CALLERS_CERTIFICATE_AND_ROLE\x10\x04\x12\x1f\n" +
+	"\x1bPORT_CALLERS_CLUSTER_SECRET\x10\x05*\xe8\x01\n" +
+	"\x11ProtectionGapKind\x12#\n" +
+	"\x1fPROTECTION_GAP_KIND_UNSPECIFIED\x10\x00\x12$\n" +
+	" PROTECTION_GAP_KIND_UNKNOWN_NODE\x10\x01\x12!\n" +
+	"\x1dPROTECTION_GAP_KIND_PEER_PORT\x10\x02\x12\x1d\n" +
+	"\x19PROTECTION_GAP_KIND_ROLES\x10\x03\x12\"\n" +
+	"\x1ePROTECTION_GAP_KIND_ENCRYPTION\x10\x04\x12\"\n" +
+	"\x1ePROTECTION_GAP_KIND_DIFFERENCE\x10\x05*c\n" +
 	"\aVerdict\x12\x17\n" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
@@ -2286,86 +2831,104 @@ func file_raftsched_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_cluster_proto_rawDescData
 }
 
-var file_raftsched_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_raftsched_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_raftsched_v1_cluster_proto_goTypes = []any{
-	(Verdict)(0),                       // 0: raftsched.v1.Verdict
-	(HealthProblemKind)(0),             // 1: raftsched.v1.HealthProblemKind
-	(AlarmKind)(0),                     // 2: raftsched.v1.AlarmKind
-	(NodeHealth)(0),                    // 3: raftsched.v1.NodeHealth
-	(NodeRole)(0),                      // 4: raftsched.v1.NodeRole
-	(VerificationState)(0),             // 5: raftsched.v1.VerificationState
-	(*GetStatusRequest)(nil),           // 6: raftsched.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 7: raftsched.v1.GetStatusResponse
-	(*GetHealthRequest)(nil),           // 8: raftsched.v1.GetHealthRequest
-	(*GetHealthResponse)(nil),          // 9: raftsched.v1.GetHealthResponse
-	(*HealthProblem)(nil),              // 10: raftsched.v1.HealthProblem
-	(*Alarm)(nil),                      // 11: raftsched.v1.Alarm
-	(*Kept)(nil),                       // 12: raftsched.v1.Kept
-	(*Node)(nil),                       // 13: raftsched.v1.Node
-	(*Queue)(nil),                      // 14: raftsched.v1.Queue
-	(*Worker)(nil),                     // 15: raftsched.v1.Worker
-	(*StartVerificationRequest)(nil),   // 16: raftsched.v1.StartVerificationRequest
-	(*StartVerificationResponse)(nil),  // 17: raftsched.v1.StartVerificationResponse
-	(*GetVerificationRequest)(nil),     // 18: raftsched.v1.GetVerificationRequest
-	(*GetVerificationResponse)(nil),    // 19: raftsched.v1.GetVerificationResponse
-	(*BackupRequest)(nil),              // 20: raftsched.v1.BackupRequest
-	(*BackupResponse)(nil),             // 21: raftsched.v1.BackupResponse
-	(*AddNodeRequest)(nil),             // 22: raftsched.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),            // 23: raftsched.v1.AddNodeResponse
-	(*RemoveNodeRequest)(nil),          // 24: raftsched.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 25: raftsched.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 26: raftsched.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 27: raftsched.v1.TransferLeadershipResponse
-	(*ReadOptions)(nil),                // 28: raftsched.v1.ReadOptions
-	(*timestamppb.Timestamp)(nil),      // 29: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 30: google.protobuf.Duration
+	(ProtectionState)(0),               // 0: raftsched.v1.ProtectionState
+	(PortCallers)(0),                   // 1: raftsched.v1.PortCallers
+	(ProtectionGapKind)(0),             // 2: raftsched.v1.ProtectionGapKind
+	(Verdict)(0),                       // 3: raftsched.v1.Verdict
+	(HealthProblemKind)(0),             // 4: raftsched.v1.HealthProblemKind
+	(AlarmKind)(0),                     // 5: raftsched.v1.AlarmKind
+	(NodeHealth)(0),                    // 6: raftsched.v1.NodeHealth
+	(NodeRole)(0),                      // 7: raftsched.v1.NodeRole
+	(VerificationState)(0),             // 8: raftsched.v1.VerificationState
+	(*GetStatusRequest)(nil),           // 9: raftsched.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 10: raftsched.v1.GetStatusResponse
+	(*Protection)(nil),                 // 11: raftsched.v1.Protection
+	(*NodePorts)(nil),                  // 12: raftsched.v1.NodePorts
+	(*Port)(nil),                       // 13: raftsched.v1.Port
+	(*ProtectionGap)(nil),              // 14: raftsched.v1.ProtectionGap
+	(*GetHealthRequest)(nil),           // 15: raftsched.v1.GetHealthRequest
+	(*GetHealthResponse)(nil),          // 16: raftsched.v1.GetHealthResponse
+	(*HealthProblem)(nil),              // 17: raftsched.v1.HealthProblem
+	(*Alarm)(nil),                      // 18: raftsched.v1.Alarm
+	(*Kept)(nil),                       // 19: raftsched.v1.Kept
+	(*Node)(nil),                       // 20: raftsched.v1.Node
+	(*Queue)(nil),                      // 21: raftsched.v1.Queue
+	(*Worker)(nil),                     // 22: raftsched.v1.Worker
+	(*StartVerificationRequest)(nil),   // 23: raftsched.v1.StartVerificationRequest
+	(*StartVerificationResponse)(nil),  // 24: raftsched.v1.StartVerificationResponse
+	(*GetVerificationRequest)(nil),     // 25: raftsched.v1.GetVerificationRequest
+	(*GetVerificationResponse)(nil),    // 26: raftsched.v1.GetVerificationResponse
+	(*BackupRequest)(nil),              // 27: raftsched.v1.BackupRequest
+	(*BackupResponse)(nil),             // 28: raftsched.v1.BackupResponse
+	(*AddNodeRequest)(nil),             // 29: raftsched.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),            // 30: raftsched.v1.AddNodeResponse
+	(*RemoveNodeRequest)(nil),          // 31: raftsched.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 32: raftsched.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 33: raftsched.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 34: raftsched.v1.TransferLeadershipResponse
+	(*ReadOptions)(nil),                // 35: raftsched.v1.ReadOptions
+	(*timestamppb.Timestamp)(nil),      // 36: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 37: google.protobuf.Duration
+	(AccessMode)(0),                    // 38: raftsched.v1.AccessMode
 }
 var file_raftsched_v1_cluster_proto_depIdxs = []int32{
-	28, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
-	29, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
-	13, // 2: raftsched.v1.GetStatusResponse.nodes:type_name -> raftsched.v1.Node
-	14, // 3: raftsched.v1.GetStatusResponse.queues:type_name -> raftsched.v1.Queue
-	15, // 4: raftsched.v1.GetStatusResponse.workers:type_name -> raftsched.v1.Worker
-	29, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
-	3,  // 6: raftsched.v1.GetStatusResponse.health:type_name -> raftsched.v1.NodeHealth
-	11, // 7: raftsched.v1.GetStatusResponse.alarms:type_name -> raftsched.v1.Alarm
-	12, // 8: raftsched.v1.GetStatusResponse.kept:type_name -> raftsched.v1.Kept
-	30, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
-	29, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
-	30, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
-	28, // 12: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 13: raftsched.v1.GetHealthResponse.verdict:type_name -> raftsched.v1.Verdict
-	10, // 14: raftsched.v1.GetHealthResponse.problems:type_name -> raftsched.v1.HealthProblem
-	1,  // 15: raftsched.v1.HealthProblem.kind:type_name -> raftsched.v1.HealthProblemKind
-	29, // 16: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
-	2,  // 17: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
-	4,  // 18: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
-	29, // 19: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
-	5,  // 20: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
-	13, // 21: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
-	13, // 22: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
-	6,  // 23: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
-	8,  // 24: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
-	16, // 25: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
-	18, // 26: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
-	20, // 27: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
-	22, // 28: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
-	24, // 29: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
-	26, // 30: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
-	7,  // 31: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
-	9,  // 32: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
-	17, // 33: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
-	19, // 34: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
-	21, // 35: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
-	23, // 36: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
-	25, // 37: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
-	27, // 38: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
-	31, // [31:39] is the sub-list for method output_type
-	23, // [23:31] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	35, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
+	36, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
+	20, // 2: raftsched.v1.GetStatusResponse.nodes:type_name -> raftsched.v1.Node
+	21, // 3: raftsched.v1.GetStatusResponse.queues:type_name -> raftsched.v1.Queue
+	22, // 4: raftsched.v1.GetStatusResponse.workers:type_name -> raftsched.v1.Worker
+	36, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
+	6,  // 6: raftsched.v1.GetStatusResponse.health:type_name -> raftsched.v1.NodeHealth
+	18, // 7: raftsched.v1.GetStatusResponse.alarms:type_name -> raftsched.v1.Alarm
+	19, // 8: raftsched.v1.GetStatusResponse.kept:type_name -> raftsched.v1.Kept
+	37, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
+	36, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
+	37, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
+	11, // 12: raftsched.v1.GetStatusResponse.protection:type_name -> raftsched.v1.Protection
+	0,  // 13: raftsched.v1.Protection.state:type_name -> raftsched.v1.ProtectionState
+	38, // 14: raftsched.v1.Protection.access_mode:type_name -> raftsched.v1.AccessMode
+	12, // 15: raftsched.v1.Protection.nodes:type_name -> raftsched.v1.NodePorts
+	14, // 16: raftsched.v1.Protection.gaps:type_name -> raftsched.v1.ProtectionGap
+	13, // 17: raftsched.v1.NodePorts.client:type_name -> raftsched.v1.Port
+	13, // 18: raftsched.v1.NodePorts.peer:type_name -> raftsched.v1.Port
+	13, // 19: raftsched.v1.NodePorts.http:type_name -> raftsched.v1.Port
+	1,  // 20: raftsched.v1.Port.callers:type_name -> raftsched.v1.PortCallers
+	2,  // 21: raftsched.v1.ProtectionGap.kind:type_name -> raftsched.v1.ProtectionGapKind
+	35, // 22: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
+	3,  // 23: raftsched.v1.GetHealthResponse.verdict:type_name -> raftsched.v1.Verdict
+	17, // 24: raftsched.v1.GetHealthResponse.problems:type_name -> raftsched.v1.HealthProblem
+	4,  // 25: raftsched.v1.HealthProblem.kind:type_name -> raftsched.v1.HealthProblemKind
+	36, // 26: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
+	5,  // 27: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
+	7,  // 28: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
+	36, // 29: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
+	8,  // 30: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
+	20, // 31: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
+	20, // 32: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
+	9,  // 33: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
+	15, // 34: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
+	23, // 35: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
+	25, // 36: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
+	27, // 37: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
+	29, // 38: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
+	31, // 39: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
+	33, // 40: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
+	10, // 41: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
+	16, // 42: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
+	24, // 43: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
+	26, // 44: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
+	28, // 45: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
+	30, // 46: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
+	32, // 47: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
+	34, // 48: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
+	41, // [41:49] is the sub-list for method output_type
+	33, // [33:41] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_cluster_proto_init() }
@@ -2373,17 +2936,18 @@ func file_raftsched_v1_cluster_proto_init() {
 	if File_raftsched_v1_cluster_proto != nil {
 		return
 	}
+	file_raftsched_v1_access_proto_init()
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_cluster_proto_msgTypes[16].OneofWrappers = []any{}
-	file_raftsched_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
 	file_raftsched_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_cluster_proto_rawDesc), len(file_raftsched_v1_cluster_proto_rawDesc)),
-			NumEnums:      6,
-			NumMessages:   22,
+			NumEnums:      9,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,5 +1,6 @@
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
+from raftsched.v1 import access_pb2 as _access_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -8,6 +9,31 @@ from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class ProtectionState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PROTECTION_STATE_UNSPECIFIED: _ClassVar[ProtectionState]
+    PROTECTION_STATE_PROTECTED: _ClassVar[ProtectionState]
+    PROTECTION_STATE_UNPROTECTED: _ClassVar[ProtectionState]
+    PROTECTION_STATE_UNKNOWN: _ClassVar[ProtectionState]
+
+class PortCallers(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PORT_CALLERS_UNSPECIFIED: _ClassVar[PortCallers]
+    PORT_CALLERS_ANYONE: _ClassVar[PortCallers]
+    PORT_CALLERS_ROLE: _ClassVar[PortCallers]
+    PORT_CALLERS_CERTIFICATE: _ClassVar[PortCallers]
+    PORT_CALLERS_CERTIFICATE_AND_ROLE: _ClassVar[PortCallers]
+    PORT_CALLERS_CLUSTER_SECRET: _ClassVar[PortCallers]
+
+class ProtectionGapKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    PROTECTION_GAP_KIND_UNSPECIFIED: _ClassVar[ProtectionGapKind]
+    PROTECTION_GAP_KIND_UNKNOWN_NODE: _ClassVar[ProtectionGapKind]
+    PROTECTION_GAP_KIND_PEER_PORT: _ClassVar[ProtectionGapKind]
+    PROTECTION_GAP_KIND_ROLES: _ClassVar[ProtectionGapKind]
+    PROTECTION_GAP_KIND_ENCRYPTION: _ClassVar[ProtectionGapKind]
+    PROTECTION_GAP_KIND_DIFFERENCE: _ClassVar[ProtectionGapKind]
 
 class Verdict(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -64,6 +90,22 @@ class VerificationState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     VERIFICATION_STATE_DIFFERS: _ClassVar[VerificationState]
     VERIFICATION_STATE_DAMAGED: _ClassVar[VerificationState]
     VERIFICATION_STATE_CANCELLED: _ClassVar[VerificationState]
+PROTECTION_STATE_UNSPECIFIED: ProtectionState
+PROTECTION_STATE_PROTECTED: ProtectionState
+PROTECTION_STATE_UNPROTECTED: ProtectionState
+PROTECTION_STATE_UNKNOWN: ProtectionState
+PORT_CALLERS_UNSPECIFIED: PortCallers
+PORT_CALLERS_ANYONE: PortCallers
+PORT_CALLERS_ROLE: PortCallers
+PORT_CALLERS_CERTIFICATE: PortCallers
+PORT_CALLERS_CERTIFICATE_AND_ROLE: PortCallers
+PORT_CALLERS_CLUSTER_SECRET: PortCallers
+PROTECTION_GAP_KIND_UNSPECIFIED: ProtectionGapKind
+PROTECTION_GAP_KIND_UNKNOWN_NODE: ProtectionGapKind
+PROTECTION_GAP_KIND_PEER_PORT: ProtectionGapKind
+PROTECTION_GAP_KIND_ROLES: ProtectionGapKind
+PROTECTION_GAP_KIND_ENCRYPTION: ProtectionGapKind
+PROTECTION_GAP_KIND_DIFFERENCE: ProtectionGapKind
 VERDICT_UNSPECIFIED: Verdict
 VERDICT_HEALTHY: Verdict
 VERDICT_UNHEALTHY: Verdict
@@ -110,7 +152,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by", "warnings", "clock_ahead", "clock_set_back_time", "clock_set_back_by", "waits_for")
+    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by", "warnings", "clock_ahead", "clock_set_back_time", "clock_set_back_by", "waits_for", "protection")
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     HAS_QUORUM_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +184,7 @@ class GetStatusResponse(_message.Message):
     CLOCK_SET_BACK_TIME_FIELD_NUMBER: _ClassVar[int]
     CLOCK_SET_BACK_BY_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    PROTECTION_FIELD_NUMBER: _ClassVar[int]
     node: int
     leader: int
     has_quorum: bool
@@ -173,7 +216,62 @@ class GetStatusResponse(_message.Message):
     clock_set_back_time: _timestamp_pb2.Timestamp
     clock_set_back_by: _duration_pb2.Duration
     waits_for: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ...) -> None: ...
+    protection: Protection
+    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ..., protection: _Optional[_Union[Protection, _Mapping]] = ...) -> None: ...
+
+class Protection(_message.Message):
+    __slots__ = ("state", "summary", "access_mode", "nodes", "gaps")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_MODE_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    state: ProtectionState
+    summary: str
+    access_mode: _access_pb2.AccessMode
+    nodes: _containers.RepeatedCompositeFieldContainer[NodePorts]
+    gaps: _containers.RepeatedCompositeFieldContainer[ProtectionGap]
+    def __init__(self, state: _Optional[_Union[ProtectionState, str]] = ..., summary: _Optional[str] = ..., access_mode: _Optional[_Union[_access_pb2.AccessMode, str]] = ..., nodes: _Optional[_Iterable[_Union[NodePorts, _Mapping]]] = ..., gaps: _Optional[_Iterable[_Union[ProtectionGap, _Mapping]]] = ...) -> None: ...
+
+class NodePorts(_message.Message):
+    __slots__ = ("node", "client", "peer", "http", "has_cluster_secret")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    PEER_FIELD_NUMBER: _ClassVar[int]
+    HTTP_FIELD_NUMBER: _ClassVar[int]
+    HAS_CLUSTER_SECRET_FIELD_NUMBER: _ClassVar[int]
+    node: int
+    client: Port
+    peer: Port
+    http: Port
+    has_cluster_secret: bool
+    def __init__(self, node: _Optional[int] = ..., client: _Optional[_Union[Port, _Mapping]] = ..., peer: _Optional[_Union[Port, _Mapping]] = ..., http: _Optional[_Union[Port, _Mapping]] = ..., has_cluster_secret: bool = ...) -> None: ...
+
+class Port(_message.Message):
+    __slots__ = ("encrypted", "callers", "loopback")
+    ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
+    CALLERS_FIELD_NUMBER: _ClassVar[int]
+    LOOPBACK_FIELD_NUMBER: _ClassVar[int]
+    encrypted: bool
+    callers: PortCallers
+    loopback: bool
+    def __init__(self, encrypted: bool = ..., callers: _Optional[_Union[PortCallers, str]] = ..., loopback: bool = ...) -> None: ...
+
+class ProtectionGap(_message.Message):
+    __slots__ = ("kind", "warning", "summary", "next_step", "command", "nodes")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    NEXT_STEP_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    kind: ProtectionGapKind
+    warning: bool
+    summary: str
+    next_step: str
+    command: str
+    nodes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, kind: _Optional[_Union[ProtectionGapKind, str]] = ..., warning: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., nodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GetHealthRequest(_message.Message):
     __slots__ = ("read",)

@@ -1,3 +1,4 @@
+from raftsched.v1 import cluster_pb2 as _cluster_pb2
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Optional, Union as _Union
@@ -5,7 +6,7 @@ from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Opti
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "low_space_bytes", "http_url", "health", "ports")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -14,6 +15,7 @@ class NodeReport(_message.Message):
     LOW_SPACE_BYTES_FIELD_NUMBER: _ClassVar[int]
     HTTP_URL_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
+    PORTS_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -22,7 +24,8 @@ class NodeReport(_message.Message):
     low_space_bytes: int
     http_url: str
     health: int
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ...) -> None: ...
+    ports: _cluster_pb2.NodePorts
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., low_space_bytes: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ..., ports: _Optional[_Union[_cluster_pb2.NodePorts, _Mapping]] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")
