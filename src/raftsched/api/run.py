@@ -17,6 +17,7 @@ from dataclasses import replace
 
 import lmdb
 
+from raftsched.api.access.service import sign_in_of
 from raftsched.api.alerts.delivery_loop import DeliveryLoop
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.credential_reload import grpc_credentials, https_context, reload_credentials
@@ -68,7 +69,7 @@ class Node:
 
     async def run(self) -> None:
         """Runs the node, and returns after a clean stop. Otherwise raises the error that stopped the node."""
-        credentials = Credentials(self._config)
+        credentials = await asyncio.to_thread(Credentials, self._config)
         await wait_for_dns(self._config)
         listener = open_listener(self._config, https_context(credentials.https))
         config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
@@ -104,6 +105,11 @@ class Node:
             wall_ms=self._core.wall_ms,
             alerts=config.alerts,
             auth=config.auth,
+            sign_in=sign_in_of(
+                config.auth,
+                serves_http=listener is not None,
+                requires_certificates=config.tls is not None and config.tls.require_client_certificate,
+            ),
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
         deliveries = asyncio.create_task(self._deliver_alerts())

@@ -17,7 +17,7 @@ from grpc_reflection.v1alpha import reflection
 
 from raftsched.api.access.guard import Guard
 from raftsched.api.access.identities import NODE_ADMIN, node_tokens
-from raftsched.api.access.service import AccessService
+from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.alerts.service import AlertService
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
@@ -37,6 +37,7 @@ from raftsched.api.queues.service import QueueService
 from raftsched.api.schedules.backfill_service import BackfillService
 from raftsched.api.schedules.calendar_service import CalendarService
 from raftsched.api.workflows.service import WorkflowService
+from raftsched.internal.v1.grants_pb2 import SignIn
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1 import (
@@ -130,11 +131,19 @@ class Api:
         wall_ms: Callable[[], int],
         alerts: AlertSettings,
         auth: AuthSettings,
+        sign_in: SignIn | None = None,
     ) -> None:
         self.gate = CoreGate(core)
-        self.guard = Guard(self.gate, wall_ms, node_tokens({NODE_ADMIN: auth.admin_token}), enforces=auth.enforce)
+        self.guard = Guard(
+            self.gate,
+            wall_ms,
+            node_tokens({NODE_ADMIN: auth.admin_token}),
+            enforces=auth.enforce,
+            initial_grants=auth.initial_grants,
+        )
         self.interceptor = CallInterceptor(self.guard)
-        access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, AccessService(self.gate, self.guard))
+        servicer = AccessService(self.gate, self.guard, sign_in or sign_in_of(auth))
+        access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, servicer)
         self.services = (access, *_public_services(self.gate, wall_ms, alerts), *services)
 
 
@@ -151,14 +160,15 @@ class ApiServer(Api):
         wall_ms: Callable[[], int] = system_wall_ms,
         alerts: AlertSettings | None = None,
         auth: AuthSettings | None = None,
+        sign_in: SignIn | None = None,
     ) -> None:
         """Builds the server without opening its port.
 
         `listen` is "host:port", where port 0 picks a free port. `services` are served in addition to the public
         services of this package. Without `credentials`, connections are not encrypted. `wall_ms` is the clock that
-        defines "now" in requests.
+        defines "now" in requests. `sign_in` says which admins can sign in at this node; by default `auth` decides.
         """
-        super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings())
+        super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings(), sign_in)
         self._listen = listen
         self._credentials = credentials
         self._serving: bool | None = None

@@ -59,6 +59,10 @@ class Grant:
     calls_per_s: int
     streams: int
     create_time: datetime | None
+    # Whether `expire_time` had passed when the grant was listed. Nodes before 0.4.0 always report False.
+    expired: bool = False
+    # A token that this grant has replaced is valid until then.
+    overlap_end_time: datetime | None = None
 
 
 @frozen(kw_only=True)

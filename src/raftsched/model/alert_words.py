@@ -38,6 +38,10 @@ _FREE_DISK_SPACE = "Free disk space on all nodes, or delete jobs that are no lon
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
     alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Rotate the certificate; node {node} loads it without a restart.",
+    alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE: "Correct the file; node {node} tries it again without a restart.",
+    alert_pb2.ALERT_KIND_GRANT_EXPIRING: (
+        "Revoke it, or rotate it with its present options: raftsched token create {grant} --replace --overlap 1h ..."
+    ),
     alert_pb2.ALERT_KIND_DISK_FULL: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_NO_NEW_WORK: _FREE_DISK_SPACE,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",
@@ -55,7 +59,7 @@ def add_text(alert: alert_pb2.Alert) -> alert_pb2.Alert:
     """
     if not alert.rule:
         step = _NEXT_STEPS_OF_ALARMS.get(alert.kind, "See the cluster's status: raftsched cluster status")
-        alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node)
+        alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node, grant=shlex.quote(alert.grant))
     elif not alert.job_id:
         alert.message = f"More jobs breach the rule {alert.rule} than can be reported one by one."
         listing = "dead-letter list" if alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER else "alert list"

@@ -54,13 +54,14 @@ _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
 
 
 class Subject(NamedTuple):
-    """Identifies what an alert is about: a rule and a job, or a node or queue for a cluster alarm.
+    """Identifies what an alert is about: a rule and a job, or a node, queue or grant for a cluster alarm.
 
     Each subject has at most one open alert.
     """
 
     kind: int
     namespace: str = ""
+    # The name of the rule or, for the alarm GRANT_EXPIRING, of the grant.
     rule: str = ""
     job: int = 0
     node: int = 0
@@ -70,7 +71,7 @@ class Subject(NamedTuple):
 def subject_of(alert: alert_pb2.Alert) -> Subject:
     if alert.rule:
         return Subject(alert.kind, alert.namespace, alert.rule, alert.job_id)
-    return Subject(alert.kind, node=alert.node, queue=alert.queue)
+    return Subject(alert.kind, rule=alert.grant, node=alert.node, queue=alert.queue)
 
 
 def to_timestamp(time_ms: int) -> Timestamp:

@@ -4,7 +4,10 @@ A grant gives a role to a token, a client certificate or a person, optionally re
 """
 
 import hashlib
+import math
 
+from raftsched.model.alerts import ms_of
+from raftsched.model.limits import DAY_MS
 from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_OPERATOR, ROLE_VIEWER, ROLE_WORKER, Grant, Role
 
 # The wildcard in a grant's queues, and in the name of a grant for persons.
@@ -16,6 +19,11 @@ DEFAULT_CALLS_PER_S = 5_000
 DEFAULT_STREAMS = 200
 DEFAULT_WORKER_STREAMS = 10_000
 HASH_BYTES = 32
+# The longest time for which a replaced token stays valid, and the number of such tokens that one name may have.
+OVERLAP_MAX_MS = 366 * DAY_MS
+OVERLAPPING_MAX = 10
+# Every token that raftsched generates begins with this, so that secret scanners can find it.
+TOKEN_PREFIX = "rst_"
 
 
 def token_hash(token: str) -> bytes:
@@ -47,8 +55,13 @@ def is_confined(grant: Grant) -> bool:
     return bool(grant.namespace) or ANY not in grant.queues
 
 
+def end_ms(grant: Grant) -> float:
+    """Returns the time at which the grant expires, or infinity."""
+    return ms_of(grant.expire_time) if grant.HasField("expire_time") else math.inf
+
+
 def has_expired(grant: Grant, now_ms: int) -> bool:
-    return grant.HasField("expire_time") and grant.expire_time.ToMilliseconds() <= now_ms
+    return end_ms(grant) <= now_ms
 
 
 def fill_defaults(grant: Grant) -> None:

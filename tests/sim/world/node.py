@@ -11,7 +11,7 @@ import lmdb
 from google.protobuf.message import Message
 
 from raftsched.api.access.guard import Guard
-from raftsched.api.access.service import AccessService
+from raftsched.api.access.service import AccessService, sign_in_of
 from raftsched.api.apply.service import ApplyService
 from raftsched.api.bulk.service import BulkService
 from raftsched.api.calls.unknown_fields import check_on_arrival
@@ -211,7 +211,7 @@ class SimNode:
         self._explain = ExplainService(gate, self.core.wall_ms)
         self._limits, self._calendars = LimitService(gate), CalendarService(gate)
         self._guard = Guard(gate, self.core.wall_ms, {}, enforces=False)
-        self._access = AccessService(gate, self._guard)
+        self._access = AccessService(gate, self._guard, sign_in_of(self._config.auth))
         self._bulk = BulkService(gate, self.core.wall_ms)
         self._change_key = partial(change_key, DedupService(gate))
         self._backfills = BackfillService(gate, self.core.wall_ms)

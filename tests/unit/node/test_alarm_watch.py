@@ -10,10 +10,12 @@ import pytest
 
 from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
-from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import kind_name
 from raftsched.node.alerts.alarm_watch import MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
+from raftsched.pki.pem import UnusableFile
+from raftsched.v1.access_pb2 import Grant
 from tests.unit.state.support.machines import Node, create_command
 
 PEERS = tuple(PeerView(number, f"n{number}:1", True, 0) for number in (1, 2, 3))
@@ -53,6 +55,19 @@ def test_a_follower_is_responsible_for_its_disk_alarm_until_it_is_removed(node: 
     assert watch_for(node, replace(LEADER, peers=PEERS[:2]), 10) == []
 
 
+def test_a_file_that_stays_unusable_raises_an_alarm_that_names_it(node: Node) -> None:
+    problems = [UnusableFile(Path("node.pem"), "expired", "node.pem has expired")]
+    watch = AlarmWatch(node.machine, AlertSettings(), tuple, lambda: problems)
+    for now_s, expected in ((0, []), (5, ["Node 1 cannot use its credentials: node.pem has expired."])):
+        node.advance(now_s * 1000)
+        report = alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
+        watch.check(LEADER, report, takes_work=True, now_ms=node.now_ms, now_s=now_s)
+        assert [alarm.message for alarm in report.raised] == expected
+    node.do(report)
+    assert watch_for(node, replace(LEADER, node_id=2, leader_id=2), 10) == ["1 CREDENTIAL_UNUSABLE 1"]
+    assert watch_for(node, LEADER, 10) == []
+
+
 def test_stalled_queues_are_bounded_and_a_paused_one_is_not_stalled(node: Node) -> None:
     node.batch(*[create_command(queue=f"q{number}") for number in range(MAX_STALLED_QUEUES + 20)])
     node.fire()
@@ -61,6 +76,23 @@ def test_stalled_queues_are_bounded_and_a_paused_one_is_not_stalled(node: Node) 
     assert len(others) == MAX_STALLED_QUEUES - 1
     node.do(command_pb2.PauseQueue(queue=first.split()[-1]))
     assert watch_for(node, LEADER, 10) == others
+
+
+@pytest.mark.parametrize(
+    ("life_s", "notice_s"), [(7_200, 3_600), (9 * 86_400, 3 * 86_400), (365 * 86_400, 30 * 86_400)]
+)
+def test_a_token_is_announced_from_its_notice_period_until_its_rotation(node: Node, life_s: int, notice_s: int) -> None:
+    def rotate(token: bytes) -> None:
+        grant = Grant(name="fleet", kind="GRANT_KIND_TOKEN", role="ROLE_WORKER")
+        grant.expire_time.FromMilliseconds(node.now_ms + life_s * 1000)
+        node.do(grants_pb2.PutGrant(grant=grant, token_sha256=token * 32, replace=True, overlap_ms=60_000))
+
+    rotate(b"a")
+    assert watch_for(node, LEADER, life_s - notice_s - 1) == []
+    assert watch_for(node, LEADER, 2) == ["1 GRANT_EXPIRING "]
+    assert [alarm.grant for alarm in node.machine.alerts.alarms.values()] == ["fleet"]
+    rotate(b"b")
+    assert watch_for(node, LEADER, 10) == []
 
 
 def settings_of(directory: Path, text: str) -> AlertSettings:

@@ -88,6 +88,8 @@ def identify(
         )
         return Identity(caller, None, refusal, is_unknown=True)
     if grant.HasField("expire_time") and grants.has_expired(grant, now_ms()):
+        if grant != access_state.find(grant.kind, grant.name):
+            return Identity(caller, None, Unauthenticated(f"This token of {grant.name} has been replaced."))
         return Identity(caller, None, Unauthenticated(f"The grant {grant.name} has expired."))
     return Identity(caller, grant)
 

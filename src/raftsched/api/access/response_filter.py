@@ -3,6 +3,7 @@
 `guard.py` calls this after `request_scope.py` has checked the request.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -14,7 +15,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.model.errors import UnknownName
 from raftsched.state.queries.audit import is_shared_with
 from raftsched.store.environment import View
-from raftsched.v1 import audit_pb2, bulk_pb2, cluster_pb2, explain_pb2
+from raftsched.v1 import audit_pb2, bulk_pb2, cluster_pb2, explain_pb2, workflow_pb2
 from raftsched.v1.access_pb2 import Grant
 
 # The fields of GetStatusResponse that describe only the nodes, and so reveal nothing about any namespace.
@@ -55,6 +56,8 @@ async def call_and_filter(
                 _hide_other_namespaces(view, explanation, grant.namespace)
                 if explanation.command.removeprefix("raftsched ").startswith(_CLUSTER_WIDE_COMMANDS):
                     explanation.command = ""
+    elif isinstance(response, workflow_pb2.ListWorkflowsResponse):
+        await asyncio.to_thread(_drop_shared_workflows, gate, response, grant.namespace)
     else:
         if isinstance(response, audit_pb2.ListAuditRecordsResponse):
             with gate.core.store.read() as view:
@@ -80,6 +83,15 @@ def _drop_other_namespaces(response: Any, namespace: str) -> None:
                     resource_kinds.bulk_namespace(items[position]) if is_bulk else items[position].namespace
                 ) != namespace:
                     del items[position]
+
+
+def _drop_shared_workflows(gate: CoreGate, response: workflow_pb2.ListWorkflowsResponse, namespace: str) -> None:
+    """Deletes the workflows that have a step in another namespace. A request for one by its id finds nothing either."""
+    with gate.core.store.read() as view:
+        for position in reversed(range(len(response.workflows))):
+            steps = resource_kinds.WORKFLOW.profiles(view, response.workflows[position].id)
+            if {profile.namespace for profile in steps} != {namespace}:
+                del response.workflows[position]
 
 
 def _redact_shared_records(view: View, response: audit_pb2.ListAuditRecordsResponse, namespace: str) -> None:

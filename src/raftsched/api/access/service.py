@@ -1,15 +1,17 @@
-"""AccessService: creates, lists and revokes grants, sets the access mode, and reports the caller's own role.
+"""AccessService: creates, replaces, lists and revokes grants, sets the access mode, and reports the caller's role.
 
 A grant gives a role to a token, a certificate or a person. The access mode says whether roles are ignored, observed or
 enforced. `guard.py` does the enforcing.
 """
 
+import copy
 import re
 import secrets
 from bisect import bisect_right
+from functools import partial
 
 from raftsched.api.access import required_roles
-from raftsched.api.access.guard import Call, Guard, call_of
+from raftsched.api.access.guard import Call, Guard, call_of, observe
 from raftsched.api.access.identities import NODE_TOKEN_ROLES
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
@@ -18,33 +20,46 @@ from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import command_pb2, grants_pb2
-from raftsched.model import grants, levels, limits
-from raftsched.model.errors import InvalidField, PermissionDenied
+from raftsched.internal.v1.grants_pb2 import SignIn
+from raftsched.model import grant_changes, grants, levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.node.auth_settings import AuthSettings
+from raftsched.state.memory.access import AccessState
 from raftsched.v1 import access_pb2, access_pb2_grpc, job_pb2
 from raftsched.v1.access_pb2 import Grant
 
-TOKEN_PREFIX = "rst_"
 _LONGEST_LIFE_MS = 36_500 * limits.DAY_MS
 
 
 class AccessService(access_pb2_grpc.AccessServiceServicer):
     """The gRPC servicer for grants and the access mode."""
 
-    def __init__(self, gate: CoreGate, guard: Guard) -> None:
+    def __init__(self, gate: CoreGate, guard: Guard, sign_in: SignIn) -> None:
+        self._sign_in = sign_in
         self._gate = gate
         self._guard = guard
 
     async def CreateGrant(
         self, request: access_pb2.CreateGrantRequest, context: RpcContext
     ) -> access_pb2.CreateGrantResponse:
-        put = grants_pb2.PutGrant(grant=_validated_grant(request, self._guard.now_ms()))
-        if (call := call_of(context)) and call.binding and not grants.is_cluster_admin(call.binding):
-            _keep_within(put.grant, call.binding)
+        put = grants_pb2.PutGrant(grant=validated_grant(request, self._guard.now_ms()))
+        put.replace, put.reinstate = request.replace, request.reinstate
+        put.overlap_ms = _validated_overlap_ms(request, put.grant)
+        if request.reinstate and not request.token_sha256:
+            raise InvalidField("needs the revoked token; give its token_sha256", field="reinstate")
+        observe(context, partial(self._rehearse, put.grant.name if request.replace else "", put.grant))
+        if (own := _namespace_admin(context)) is not None:
+            grant_changes.keep_within(put.grant, own)
+        if request.replace or request.reinstate:
+            await require_level(levels.LEVEL_4, self._gate, context, "replace" if request.replace else "reinstate")
+        if await self._state_to_check(context) is None:
+            # At level 3 the whole command becomes the stored row, so it must have no field that 0.3.0 lacks.
+            put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
         token = ""
         if request.token_sha256:
             put.token_sha256 = bytes.fromhex(request.token_sha256)
         elif put.grant.kind == access_pb2.GRANT_KIND_TOKEN:
-            token = TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
+            token = grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
             put.token_sha256 = grants.token_hash(token)
         await self._submit(command_pb2.Command(put_grant=put), request, put.grant.name, context)
         stored = self._gate.core.machine.access.by_name.get(put.grant.name)
@@ -52,7 +67,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             # This is a retry of a request that was already applied. The stored grant has the hash of the first
             # request's token, so the token generated above would not work. Return no token.
             stored, token = put, ""
-        return access_pb2.CreateGrantResponse(grant=stored.grant, token=token, index=self._gate.response_index)
+        grant = _shown(stored, self._guard.now_ms())
+        return access_pb2.CreateGrantResponse(grant=grant, token=token, index=self._gate.response_index)
 
     async def ListGrants(
         self, request: access_pb2.ListGrantsRequest, context: RpcContext
@@ -67,7 +83,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         names = sorted(name for name, one in stored.items() if request.namespace in ("", one.grant.namespace))
         names = names[bisect_right(names, after or "") :]
         return access_pb2.ListGrantsResponse(
-            grants=[stored[name].grant for name in names[:limit]],
+            grants=[_shown(stored[name], self._guard.now_ms()) for name in names[:limit]],
             next_page_token=encode_text_token(Listing.GRANTS, scope, names[limit - 1]) if len(names) > limit else "",
             index=index,
         )
@@ -78,7 +94,19 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         _check_name(request.name, "name")
         if request.namespace:
             validate.check_namespace(request.namespace)
-        revoke = grants_pb2.RevokeGrant(name=request.name, namespace=request.namespace)
+        observe(context, partial(self._rehearse, request.name, None))
+        revoke = grants_pb2.RevokeGrant(
+            name=request.name,
+            namespace=request.namespace,
+            sign_in=self._sign_in,
+            namespace_admin=_namespace_admin(context),
+        )
+        state = await self._state_to_check(context)
+        stored = state.by_name.get(request.name) if state is not None else None
+        if state is not None and stored is not None and request.namespace in ("", stored.grant.namespace):
+            grant_changes.check_revocation(state.by_name, state.mode, revoke, self._guard.now_ms())
+            # At level 3, the audit record takes its namespace from the command.
+            revoke.namespace = stored.grant.namespace
         await self._submit(command_pb2.Command(revoke_grant=revoke), request, request.name, context)
         return access_pb2.RevokeGrantResponse(index=self._gate.response_index)
 
@@ -103,11 +131,14 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     ) -> access_pb2.SetAccessModeResponse:
         if not request.mode or request.mode not in access_pb2.AccessMode.values():
             raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
-        if request.mode == access_pb2.ACCESS_MODE_ENFORCE:
-            await self._require_admin(context)
-        elif self._guard.enforces:
+        # Going from OPEN to OBSERVE relaxes nothing, and helps to find the callers of the nodes that do not enforce.
+        current = self._gate.core.machine.access.mode
+        begins_observing = (current, request.mode) == (access_pb2.ACCESS_MODE_OPEN, access_pb2.ACCESS_MODE_OBSERVE)
+        if request.mode != access_pb2.ACCESS_MODE_ENFORCE and self._guard.enforces and not begins_observing:
             raise InvalidField("cannot be relaxed while the node's own settings say auth.enforce", field="mode")
-        change = grants_pb2.SetAccessMode(mode=request.mode)
+        change = grants_pb2.SetAccessMode(mode=request.mode, sign_in=self._sign_in)
+        if (state := await self._state_to_check(context)) is not None:
+            grant_changes.check_mode_change(state.by_name, state.mode, change)
         await self._submit(command_pb2.Command(set_access_mode=change), request, "", context)
         return access_pb2.SetAccessModeResponse(mode=request.mode, index=self._gate.response_index)
 
@@ -117,15 +148,30 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         known = await self._gate.core.status()
         return access_pb2.ListRefusalsResponse(node=known.node_id, refusals=self._guard.refusals.newest_first())
 
-    async def _require_admin(self, context: RpcContext) -> None:
-        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        known = (
-            *self._guard.node_grants.values(),
-            *(one.grant for one in self._gate.core.machine.access.by_name.values()),
-        )
-        if not any(grants.is_cluster_admin(one) and not grants.has_expired(one, self._guard.now_ms()) for one in known):
-            advice = "create one first: raftsched token create --role admin NAME"
-            raise InvalidField(f"ENFORCE would lock everybody out, since there is no admin; {advice}", field="mode")
+    def _rehearse(self, ended: str, new: Grant | None, own: Grant) -> str:
+        """Says what enforcing would do to a call by `own` that ends the grant named `ended`, and creates `new`.
+
+        Raises PermissionDenied, or returns a sentence about the change, or "" if there is none.
+        """
+        if grants.is_cluster_admin(own):
+            return ""
+        if (stored := self._gate.core.machine.access.by_name.get(ended)) is not None:
+            grant_changes.require_within(stored.grant, own)
+        if new is None:
+            return ""
+        grant_changes.keep_within(narrowed := copy.deepcopy(new), own)
+        return "" if narrowed == new else f"With roles enforced, the new grant is limited to what {own.name} may give."
+
+    async def _state_to_check(self, context: RpcContext) -> AccessState | None:
+        """Returns the current grants if the API must check a change, or None if the state machine will do so.
+
+        Raises NodeTooOld below level 3.
+        """
+        await require_level(levels.LEVEL_3, self._gate, context)
+        if self._gate.core.machine.level < levels.LEVEL_4:
+            await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        machine = self._gate.core.machine
+        return machine.access if machine.level < levels.LEVEL_4 else None
 
     async def _submit(
         self,
@@ -143,11 +189,44 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         identity = once(request, "access", name)
         assert identity is not None
         command.once.CopyFrom(identity)
-        await require_level(levels.LEVEL_3, self._gate, context)
         await self._gate.submit(command, context)
 
 
-def _validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
+def sign_in_of(auth: AuthSettings, *, serves_http: bool = True, requires_certificates: bool = False) -> SignIn:
+    """Returns the ways in which an admin can sign in at a node with these settings."""
+    return SignIn(
+        has_admin_token=bool(auth.admin_token),
+        accepts_certificates=requires_certificates,
+        accepts_persons=serves_http and bool(auth.trusted_proxies),
+        enforces=auth.enforce,
+    )
+
+
+def _namespace_admin(context: RpcContext) -> Grant | None:
+    """Returns the caller's grant if it restricts the call to one namespace."""
+    call = call_of(context)
+    return call.binding if call and call.binding and not grants.is_cluster_admin(call.binding) else None
+
+
+def _shown(stored: grants_pb2.PutGrant, now_ms: int) -> Grant:
+    """Returns a copy of a stored grant, with the output fields that depend on the time."""
+    grant = Grant()
+    grant.CopyFrom(stored.grant)
+    grant.expired = grants.has_expired(grant, now_ms)
+    if valid := [one.grant for one in stored.replaced if not grants.has_expired(one.grant, now_ms)]:
+        grant.overlap_end_time.CopyFrom(max(valid, key=grants.end_ms).expire_time)
+    return grant
+
+
+def _validated_overlap_ms(request: access_pb2.CreateGrantRequest, grant: Grant) -> int:
+    if not request.HasField("overlap"):
+        return 0
+    if not request.replace or grant.kind != access_pb2.GRANT_KIND_TOKEN:
+        raise InvalidField("applies only to the replacement of a token; set replace too", field="overlap")
+    return validate.duration_ms(request.overlap, "overlap", low_ms=1_000, high_ms=grants.OVERLAP_MAX_MS)
+
+
+def validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
     """Validates the requested grant, and returns a copy with defaults filled in. Raises InvalidField."""
     grant = Grant()
     grant.CopyFrom(request.grant)
@@ -168,8 +247,9 @@ def _validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Gra
     if grants.is_cluster_admin(grant) and grant.queues and grants.ANY not in grant.queues:
         raise InvalidField("cannot restrict an admin of all namespaces, who may create any token", field="grant.queues")
     validate.check_text(grant.note, grants.NOTE_MAX_LENGTH, "grant.note")
-    if grant.HasField("create_time"):
-        raise InvalidField("set by the server only; leave it unset", field="grant.create_time")
+    for field, _ in grant.ListFields():
+        if field.name in ("create_time", "expired", "overlap_end_time"):
+            raise InvalidField("set by the server only; leave it unset", field=f"grant.{field.name}")
     if request.token_sha256 and not re.fullmatch(r"[0-9a-fA-F]{64}", request.token_sha256):
         raise InvalidField("must be 64 hexadecimal digits", field="token_sha256")
     if request.HasField("expires_in"):
@@ -187,23 +267,3 @@ def _check_name(name: str, field: str) -> None:
     if not (1 <= len(name) <= grants.NAME_MAX_LENGTH and name.isprintable() and name == name.strip()):
         message = f"must have 1–{grants.NAME_MAX_LENGTH} printable characters, and no blank at either end"
         raise InvalidField(message, field=field)
-
-
-def _keep_within(grant: Grant, own: Grant) -> None:
-    """Restricts a grant that a namespace's admin creates, so that it gives no more than `own`, that admin's grant.
-
-    Caps the new grant's rate limits and expiry in place, and narrows a viewer's or operator's "all queues" to the
-    queues of `own`. Raises PermissionDenied unless the new grant is for a token, and then names only queues that `own`
-    includes.
-    """
-    if grant.kind != access_pb2.GRANT_KIND_TOKEN:
-        raise PermissionDenied("Only an admin of all namespaces may give a role to a person or a certificate.")
-    if grants.ANY in grant.queues and grant.role in (access_pb2.ROLE_VIEWER, access_pb2.ROLE_OPERATOR):
-        grant.queues[:] = own.queues
-    if others := [queue for queue in grant.queues if not grants.allows_queue(own, queue)]:
-        raise PermissionDenied(f"{own.name} may not use the queue {others[0]}, so it cannot pass it on.")
-    grant.calls_per_s = min(grant.calls_per_s, own.calls_per_s)
-    of_workers = grants.DEFAULT_WORKER_STREAMS if grant.role == access_pb2.ROLE_WORKER else 0
-    grant.streams = min(grant.streams, max(own.streams, of_workers))
-    if own.HasField("expire_time") and not grants.has_expired(grant, own.expire_time.ToMilliseconds()):
-        grant.expire_time.CopyFrom(own.expire_time)

@@ -20,6 +20,7 @@ from raftsched.api.audit.changes import (
 )
 from raftsched.api.jobs.messages import timestamp
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
+from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store, View
@@ -170,7 +171,10 @@ def _alert_channel(put: alerting_pb2.PutAlertChannel, _store: Store) -> AuditRec
 
 def _grant(put: grants_pb2.PutGrant, _store: Store) -> AuditRecord:
     grant = put.grant
-    return AuditRecord(namespace=grant.namespace, name=grant.name, changes=fields_of(grant, "namespace", "name"))
+    overlap = format_duration(put.overlap_ms) if put.overlap_ms else ""
+    options = arguments(replace=put.replace, overlap=overlap, reinstate=put.reinstate)
+    changes = [*fields_of(grant, "namespace", "name"), *options]
+    return AuditRecord(namespace=grant.namespace, name=grant.name, changes=changes)
 
 
 def _access_mode(change: grants_pb2.SetAccessMode, _store: Store) -> AuditRecord:

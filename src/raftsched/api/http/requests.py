@@ -113,13 +113,17 @@ def _read_headers(message: Any, route: Route, request: web.Request) -> None:
 
 
 def _refuse_empty_conditions(message: Any, document: Mapping[str, Any]) -> None:
-    """Raises Problem for a condition in a bulk action's filter that protobuf would drop.
+    """Raises Problem for a restriction, in a bulk action's filter or in a grant, that protobuf would drop.
 
     Protobuf cannot distinguish an empty value from an absent one, so the gRPC services cannot make this check. For
     example, a bulk action whose filter has `"queue": ""` would silently affect all queues. This also applies
     `_refuse_empty_namespace` to the body.
     """
     _refuse_empty_namespace(message, document)
+    is_operator = isinstance(message, access_pb2.CreateGrantRequest) and message.grant.role == access_pb2.ROLE_OPERATOR
+    if is_operator and "queues" in document and not document["queues"]:
+        # An operator's default is all queues.
+        raise invalid(("queues",), _EMPTY)
     if not isinstance(message, _WITH_FILTER) or not (side := message.action.WhichOneof("filter")):
         return
     for key, value in document[side].items():
@@ -141,11 +145,13 @@ def _refuse_not_recurring(message: Any, query: Mapping[str, str]) -> None:
 
 
 def _refuse_empty_namespace(message: Any, given: Mapping[str, Any]) -> None:
-    """Raises Problem for an explicitly empty namespace in two calls that remove things.
+    """Raises Problem for an explicitly empty namespace in the calls that would then reach further than meant.
 
     An Apply with `prune` would remove resources from the namespace "default". A RevokeGrant would not be restricted to
-    any namespace.
+    any namespace, and a CreateGrant would give its role in all of them.
     """
+    if isinstance(message, access_pb2.CreateGrantRequest) and given.get("namespace", "absent") in ("", None):
+        raise invalid(("namespace",), _EMPTY)
     prunes = isinstance(message, apply_pb2.ApplyRequest) and message.prune
     if (prunes or isinstance(message, access_pb2.RevokeGrantRequest)) and given.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)

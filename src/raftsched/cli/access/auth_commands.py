@@ -1,6 +1,6 @@
 """`raftsched auth`: sets the cluster's access mode, and grants roles to client certificates and people.
 
-The access mode is open (no checks), observe (calls that would be refused are only recorded) or enforce.
+The access mode is open (no checks), observe (calls that would be refused or changed are only recorded) or enforce.
 """
 
 from typing import Any
@@ -8,12 +8,14 @@ from typing import Any
 import click
 
 from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options
+from raftsched.cli.cluster.node_reports import ask_nodes
+from raftsched.cli.cluster.protection import best_assessor, gap_fact
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import escape_controls, print_table
+from raftsched.cli.printing.output import escape_controls, print_facts, print_table
 from raftsched.cli.printing.responses import print_response
-from raftsched.client import AccessMode, GrantKind, Refusal, SyncClient, errors
+from raftsched.client import AccessMode, GrantKind, Protection, ProtectionGapKind, Refusal, SyncClient, errors
 
 _NODE_TIMEOUT_S = 3.0
 _MODE_DESCRIPTIONS = {
@@ -21,6 +23,12 @@ _MODE_DESCRIPTIONS = {
     AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and would-be refusals are only recorded",
     AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
 }
+# A node that enforces roles may do so by its own settings, while the other nodes are open.
+_NODE_ENFORCES = "this node enforces roles: callers without one are refused; `raftsched cluster status` checks all nodes"
+_PORTS_UNKNOWN = (
+    "Nodes before release 0.4.0 do not report their ports. Roles do not protect the peer port, which needs a cluster"
+    " secret or certificates: see docs/operating/tls.md"
+)
 
 
 @click.group("auth", epilog=EXIT_CODES_HELP)
@@ -35,20 +43,25 @@ def auth() -> None:
 @auth.command("observe", epilog=EXIT_CODES_HELP)
 @connects
 def observe(connection: Connection) -> None:
-    """List the callers that would be refused.
+    """List the callers for which enforcing roles changes anything.
 
-    On an open cluster, the command switches to observe mode: nodes record the calls that they would refuse, but still
-    allow them. Repeat the command to see the records. A cluster that enforces roles keeps enforcing them, and the
-    command lists the callers that it has refused.
+    On an open cluster, the command switches to observe mode: nodes record the calls that they would refuse, throttle,
+    or restrict to a namespace or a queue, but still run them unchanged. Repeat the command to see the records. A
+    cluster that enforces roles keeps enforcing them, and the command lists the callers that it has refused.
 
     \b
     Examples:
       raftsched auth observe
     """
     with connection.client() as client:
-        if (mode := client.who_am_i(linearizable=True).mode) == AccessMode.OPEN:
+        mode = client.who_am_i(linearizable=True).mode
+        status = client.status(linearizable=True)
+        if status.protection and any(gap.kind == ProtectionGapKind.ROLES for gap in status.protection.gaps):
+            # The responding node may enforce roles by its own settings, while others do not.
+            mode = status.protection.access_mode
+        if mode == AccessMode.OPEN:
             client.set_access_mode(mode := AccessMode.OBSERVE)
-        addresses = [node.address for node in client.status().nodes]
+        addresses = [node.address for node in status.nodes]
         found, silent = _refusals(connection, list(dict.fromkeys([*connection.nodes, *addresses])))
 
     def show() -> None:
@@ -86,12 +99,35 @@ def enforce(connection: Connection) -> None:
     """Refuse every caller whose role does not allow its call.
 
     An admin of all namespaces must exist first. Running jobs continue, provided that their workers have tokens.
+    The command warns of what roles do not protect, such as an open peer port.
 
     \b
     Examples:
       raftsched auth enforce
     """
-    _switch(connection, AccessMode.ENFORCE)
+    with connection.client() as client:
+        # Ask first: a caller without a token may switch enforcement on, but cannot read the status afterwards.
+        protection = _protection(connection, client)
+        client.set_access_mode(AccessMode.ENFORCE)
+    gaps = [gap for gap in protection.gaps if gap.kind != ProtectionGapKind.ROLES] if protection else None
+
+    def show() -> None:
+        click.echo(_MODE_DESCRIPTIONS[AccessMode.ENFORCE])
+        print_facts([("WARNING", _PORTS_UNKNOWN)] if gaps is None else map(gap_fact, gaps))
+
+    print_response(connection, {"mode": AccessMode.ENFORCE, "gaps": gaps}, show)
+
+
+def _protection(connection: Connection, client: SyncClient) -> Protection | None:
+    """Returns the cluster's protection, or None if no node reports it to this caller."""
+    try:
+        status = client.status()
+    except (errors.Unauthenticated, errors.PermissionDenied):
+        # Such a caller may not set the access mode either, and the error of that call names the role that it needs.
+        return None
+    if status.protection:
+        return status.protection
+    return best_assessor([status, *(one.status for one in ask_nodes(status, connection) if one.status)]).protection
 
 
 @auth.command("open", epilog=EXIT_CODES_HELP)
@@ -105,13 +141,9 @@ def open_cluster(connection: Connection) -> None:
     Examples:
       raftsched auth open
     """
-    _switch(connection, AccessMode.OPEN)
-
-
-def _switch(connection: Connection, mode: AccessMode) -> None:
     with connection.client() as client:
-        client.set_access_mode(mode)
-    print_response(connection, {"mode": mode}, _MODE_DESCRIPTIONS[mode])
+        client.set_access_mode(AccessMode.OPEN)
+    print_response(connection, {"mode": AccessMode.OPEN}, _MODE_DESCRIPTIONS[AccessMode.OPEN])
 
 
 @auth.command("grant", epilog=EXIT_CODES_HELP)
@@ -120,8 +152,9 @@ def _switch(connection: Connection, mode: AccessMode) -> None:
 )
 @click.option("--certificate", type=NON_EMPTY, metavar="SUBJECT", help="The subject of a client certificate.")
 @grant_options
+@click.option("--replace", is_flag=True, help="If the name has a role already, replace it. Needs cluster level 4.")
 @connects
-def grant(connection: Connection, person: str | None, certificate: str | None, **options: Any) -> None:
+def grant(connection: Connection, person: str | None, certificate: str | None, replace: bool, **options: Any) -> None:
     """Give a role to a person or a certificate.
 
     A person is a user name that a trusted HTTP proxy has authenticated. `raftsched token list` shows the grant, and
@@ -136,14 +169,14 @@ def grant(connection: Connection, person: str | None, certificate: str | None, *
         raise click.UsageError("give either --person or --certificate")
     kind = GrantKind.PERSON if person else GrantKind.CERTIFICATE
     with connection.client() as client:
-        given = client.grant_role(kind, person or certificate or "", **grant_arguments(options))
+        given = client.grant_role(kind, person or certificate or "", replace=replace, **grant_arguments(options))
     print_response(connection, given, escape_controls(describe_grant(given)))
 
 
 @auth.command("whoami", epilog=EXIT_CODES_HELP)
 @connects
 def whoami(connection: Connection) -> None:
-    """Show your role, and whether the cluster enforces roles.
+    """Show your role, and whether the responding node enforces roles.
 
     \b
     Examples:
@@ -152,4 +185,5 @@ def whoami(connection: Connection) -> None:
     with connection.client() as client:
         found = client.who_am_i()
     role = describe_grant(found.grant) if found.grant else f"{found.caller} has no role"
-    print_response(connection, found, f"{escape_controls(role)}\n{_MODE_DESCRIPTIONS[found.mode]}")
+    mode = _NODE_ENFORCES if found.mode == AccessMode.ENFORCE else _MODE_DESCRIPTIONS[found.mode]
+    print_response(connection, found, f"{escape_controls(role)}\n{mode}")

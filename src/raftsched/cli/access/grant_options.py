@@ -12,7 +12,7 @@ from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
 from raftsched.client import Grant, Role
 
-COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "note")
+COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")
 grant_options = option_group(
     click.option(
         "--role",
@@ -82,8 +82,17 @@ def grant_row(grant: Grant) -> tuple[Any, ...]:
         grant.namespace or "*",
         queues,
         grant.expire_time,
+        _state_of(grant),
         grant.note,
     )
+
+
+def _state_of(grant: Grant) -> str:
+    if grant.expired:
+        return "expired"
+    if grant.overlap_end_time:
+        return f"overlap until {grant.overlap_end_time:%Y-%m-%d %H:%M:%S} UTC"
+    return "valid"
 
 
 def describe_grant(grant: Grant) -> str:

@@ -1,6 +1,8 @@
 """`raftsched token`: creates, lists and revokes the bearer tokens with which callers authenticate."""
 
+import secrets
 from contextlib import suppress
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -9,12 +11,13 @@ import click
 from raftsched.cli.access.grant_options import COLUMNS, describe_grant, grant_arguments, grant_options, grant_row
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
-from raftsched.cli.parsing.values import NON_EMPTY, HomePath, WholeNumber
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, WholeNumber
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import escape_controls
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.client import Grant, GrantNotFound, NameTaken, SyncClient, Unauthenticated
+from raftsched.client import AccessMode, Grant, NewToken, SyncClient
+from raftsched.client.errors import GrantNotFound, NameTaken, NodeTooOld, Unauthenticated, Unavailable
 from raftsched.model import grants
 from raftsched.v1 import access_pb2
 
@@ -37,10 +40,26 @@ def token() -> None:
 @click.option(
     "--replace",
     is_flag=True,
-    help="If NAME is taken, revoke that grant first. With --from-file, an identical grant is kept.",
+    help="If NAME is taken, replace that grant and revoke its token. With --from-file, an identical grant is kept.",
 )
+@click.option(
+    "--overlap",
+    "overlap_ms",
+    type=DURATION,
+    metavar="DURATION",
+    help="With --replace, keep the old token valid for this long.  [default: refuse it at once]",
+)
+@click.option("--reinstate", is_flag=True, help="With --from-file, accept a token that has been revoked or replaced.")
 @connects
-def create(connection: Connection, name: str, file: Path | None, replace: bool, **options: Any) -> None:
+def create(
+    connection: Connection,
+    name: str,
+    file: Path | None,
+    replace: bool,
+    overlap_ms: int | None,
+    reinstate: bool,
+    **options: Any,
+) -> None:
     """Create a token, and print it once.
 
     NAME identifies the token in lists and in the audit trail. Standard output contains the token and nothing else.
@@ -50,24 +69,40 @@ def create(connection: Connection, name: str, file: Path | None, replace: bool, 
       raftsched token create --role admin ann > ann.token
       raftsched token create --role editor --namespace shop --queue mail shop-api
       raftsched token create --role worker --namespace shop --queue mail --expires-in 90d shop-workers
+      raftsched token create --role editor --namespace shop --queue mail --replace --overlap 1h shop-api
     """
+    if overlap_ms is not None and not replace:
+        raise click.UsageError("--overlap needs --replace")
+    if reinstate and file is None:
+        raise click.UsageError("--reinstate needs --from-file")
     try:
         given = read_token(file) if file else None
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--from-file") from None
     arguments = grant_arguments(options)
+    overlap = None if overlap_ms is None else timedelta(milliseconds=overlap_ms)
+    # The token is generated here, so that it is not lost with the response to a call that has revoked the old one.
+    secret = given or grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
     with connection.client() as client:
         try:
-            created = client.create_token(name, token=given, **arguments)
-        except NameTaken:
-            if not replace:
+            created = client.create_token(
+                name, token=secret, replace=replace, overlap=overlap, reinstate=reinstate, **arguments
+            )
+        except NodeTooOld:
+            if not replace or overlap is not None or reinstate:
                 raise
-            if given and (existing := _grant_of(connection, given)) and _is_equal(existing, name, arguments):
-                print_response(connection, {"grant": existing}, escape_controls(describe_grant(existing)))
-                return
-            with suppress(GrantNotFound):
-                client.revoke(name)
-            created = client.create_token(name, token=given, **arguments)
+            created = _replace_in_two_calls(connection, client, name, secret, arguments)
+        except Unauthenticated:
+            # If the caller replaces its own token and the response is lost, the client's retry is refused.
+            if not replace or given or (grant := _grant_of(connection, secret)) is None:
+                raise
+            created = NewToken(token=secret, grant=grant)
+        except Unavailable:
+            if replace and not given:
+                print_response(connection, {"token": secret}, secret)
+                if not connection.as_json:
+                    click.echo("if the replacement took effect despite the error, this is the new token", err=True)
+            raise
     words = escape_controls(describe_grant(created.grant))
     if given:
         print_response(connection, {"grant": created.grant}, words)
@@ -75,6 +110,31 @@ def create(connection: Connection, name: str, file: Path | None, replace: bool, 
     print_response(connection, created, created.token)
     if not connection.as_json:
         click.echo(f"{words}; the token cannot be shown again", err=True)
+
+
+def _replace_in_two_calls(
+    connection: Connection, client: SyncClient, name: str, secret: str, arguments: dict[str, Any]
+) -> NewToken:
+    """Revokes a grant and creates it again, for a cluster below level 4, which cannot replace one.
+
+    Raises Failure for the caller's own grant, since the caller could not make the second call.
+    """
+    with suppress(NameTaken):
+        return client.create_token(name, token=secret, **arguments)
+    if existing := _grant_of(connection, secret):
+        if existing.name != name:
+            raise Failure(f"the token belongs to {existing.name}", advice="make a new token")
+        if _is_equal(existing, name, arguments):
+            return NewToken(token=secret, grant=existing)
+    caller = client.who_am_i(linearizable=True)
+    if caller.mode == AccessMode.ENFORCE and caller.grant is not None and caller.grant.name == name:
+        raise Failure(
+            f"{name} is your own grant, and the cluster cannot replace it in one step before level 4",
+            advice="create a token with another name, and revoke this one with it",
+        )
+    with suppress(GrantNotFound):
+        client.revoke(name)
+    return client.create_token(name, token=secret, **arguments)
 
 
 def _grant_of(connection: Connection, secret: str) -> Grant | None:
@@ -124,7 +184,8 @@ def list_tokens(connection: Connection, count: int) -> None:
 def revoke(connection: Connection, name: str) -> None:
     """Revoke a token, or the role of a certificate or a person.
 
-    Within a second, every node that is in contact with a quorum refuses the caller and closes its open streams.
+    Within a second, every node that is in contact with a quorum refuses the caller and closes its open streams. A
+    cluster that enforces roles refuses to revoke its last admin.
 
     \b
     Examples:

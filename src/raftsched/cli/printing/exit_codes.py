@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 
 import click
 
+from raftsched import masking
 from raftsched.cli.printing.output import escape_controls
 from raftsched.client import errors
 
@@ -134,12 +135,12 @@ class Failure(Exception):
     """
 
     def __init__(self, message: str, *, exit_code: int = ERROR, reason: str = "", field: str = "", advice: str = ""):
-        self.message = message
+        self.message = masking.mask(message)
         self.exit_code = exit_code
         self.reason = reason
         self.field = field
         self.advice = advice
-        super().__init__(message)
+        super().__init__(self.message)
 
 
 def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failure:
@@ -153,9 +154,14 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node responds at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.Unavailable) and "certificate" in error.metadata:
+        message = error.message
+        advice = "get a valid client certificate (raftsched certs renew NAME), and name it with --tls-certificate"
     if isinstance(error, errors.JobNotFound) and (name := error.metadata.get("name")):
         message = message.removeprefix(f"{error.field}: ")
         advice = f"search with: raftsched job list --namespace '*' --search {shlex.quote(name[:4])}"
+    if isinstance(error, errors.NameTaken) and error.field == "grant.name":
+        advice = "choose another name, or add --replace"
     if isinstance(error, errors.JobStateForbids) and (workflow := error.metadata.get("workflow_id")):
         advice = f"see the workflow's state with: raftsched workflow get {workflow}"
     if isinstance(error, errors.JobStateForbids) and (execution := error.metadata.get("execution")):

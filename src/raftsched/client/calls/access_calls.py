@@ -31,6 +31,9 @@ class AccessCalls(ClientPart):
         calls_per_s: int = 0,
         streams: int = 0,
         token: str | None = None,
+        replace: bool = False,
+        overlap: timedelta | None = None,
+        reinstate: bool = False,
     ) -> NewToken:
         """Creates an access token with a role. The cluster receives only the token's hash. Raises NameTaken.
 
@@ -43,14 +46,25 @@ class AccessCalls(ClientPart):
             calls_per_s: The maximum number of calls per second at each node. Default: 5,000.
             streams: The maximum number of open streams at each node. Default: 10,000 for a worker, and otherwise 200.
             token: Your own random token text, for example from a secrets manager. Default: a generated token.
+            replace: If the name is taken, replaces that grant in one step, and revokes its token. To replace this
+                client's own token, give `overlap` too, or a `token` that you have saved: otherwise a lost response
+                loses the only valid token. This argument and the next two need cluster level 4.
+            overlap: With `replace`, the name's earlier tokens stay valid for at most this long, with their old role.
+            reinstate: Accepts `token` although it has been revoked or replaced.
         """
         if token is None:
+            if reinstate:
+                raise InvalidField("needs the revoked token; give it as `token`", field="reinstate")
             token = f"rst_{secrets.token_hex(32)}"
         elif not isinstance(token, str) or not re.fullmatch(r"[!-~]{32,4096}", token):
             raise InvalidField("must be 32 to 4096 random ASCII characters without spaces", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
+        assign(request, "replace", replace)
+        assign(request, "reinstate", reinstate)
+        if overlap is not None:
+            set_duration(request.overlap, overlap, "overlap")
         response = await self._mutate(lambda stubs: stubs.access.CreateGrant, request)
         return NewToken(token=token, grant=access.grant_value(response.grant))
 
@@ -66,6 +80,7 @@ class AccessCalls(ClientPart):
         note: str = "",
         calls_per_s: int = 0,
         streams: int = 0,
+        replace: bool = False,
     ) -> Grant:
         """Gives a role to a client certificate or a person. The other arguments are those of `create_token`.
 
@@ -78,6 +93,7 @@ class AccessCalls(ClientPart):
         request = _request(kind, role, queues, expires_in, settings)
         if request.grant.kind not in (access_pb2.GRANT_KIND_CERTIFICATE, access_pb2.GRANT_KIND_PERSON):
             raise InvalidField("must be CERTIFICATE or PERSON; create_token makes tokens", field="kind")
+        assign(request, "replace", replace)
         return access.grant_value((await self._mutate(lambda stubs: stubs.access.CreateGrant, request)).grant)
 
     def grants(self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Grant]:
@@ -87,7 +103,10 @@ class AccessCalls(ClientPart):
         return self._items(pages, lambda page: map(access.grant_value, page.grants))
 
     async def revoke(self, name: str, *, request_id: str | None = None) -> None:
-        """Revokes a token or another grant, and ends its open streams. Raises GrantNotFound."""
+        """Revokes a token or another grant, and ends its open streams.
+
+        Raises GrantNotFound, and InvalidField for the last admin of a cluster that enforces roles.
+        """
         request = build(access_pb2.RevokeGrantRequest, name=name, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.RevokeGrant, request)
 
@@ -97,7 +116,7 @@ class AccessCalls(ClientPart):
         return access.identity_value(await self._call(lambda stubs: stubs.access.WhoAmI, request))
 
     async def set_access_mode(self, mode: AccessMode, *, request_id: str | None = None) -> None:
-        """Turns the enforcement of roles on or off. ENFORCE requires that an admin of all namespaces exists."""
+        """Turns the enforcement of roles on or off. ENFORCE needs an admin of all namespaces who never expires."""
         name = f"ACCESS_MODE_{member_name(AccessMode, mode, 'mode')}"
         request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.SetAccessMode, request)

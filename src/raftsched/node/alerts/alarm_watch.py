@@ -1,4 +1,4 @@
-"""Detects cluster alarms: the built-in alerts about nodes, disks, clocks, certificates and stalled queues.
+"""Detects cluster alarms: the built-in alerts about nodes, disks, clocks, credentials and stalled queues.
 
 It compares the current conditions with the open alarms in the replicated state, and reports the differences. Each node
 is responsible for the alarms about its own disk and certificates, and the leader for all others.
@@ -10,24 +10,35 @@ from itertools import islice
 
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
-from raftsched.model.alerts import Subject, subject_of
+from raftsched.model import levels, limits
+from raftsched.model.alerts import Subject, ms_of, subject_of
 from raftsched.model.durations import format_duration
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.credentials.expiry import CertificateExpiry
+from raftsched.pki.pem import UnusableFile
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
-from raftsched.v1 import alert_pb2
+from raftsched.v1 import access_pb2, alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 
 MAX_STALLED_QUEUES = 100
+MAX_EXPIRING_GRANTS = 100
 _QUEUES_PER_CHECK = 1_000
-# These conditions must last this long to raise an alarm, so that a node's restart or a delayed report of its clock
-# raises none. Other conditions raise theirs at once.
-RAISE_AFTER_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
+# These conditions must last this long to raise an alarm, so that a node's restart, a delayed report of its clock, or a
+# certificate that is copied before its key raises none. Other conditions raise theirs at once.
+RAISE_AFTER_S: dict[int, float] = {
+    alert_pb2.ALERT_KIND_NODE_DOWN: 60.0,
+    alert_pb2.ALERT_KIND_CLOCK: 15.0,
+    alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE: 5.0,
+}
 # A condition must be gone for this long before its alarm is resolved. A new leader sees some conditions only once the
 # other nodes have reported to it, and must not resolve their alarms before that.
 RESOLVE_AFTER_S = 3.0
-_OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING)
+_OWN_KINDS = (
+    alert_pb2.ALERT_KIND_DISK_FULL,
+    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING,
+    alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE,
+)
 
 
 class AlarmWatch:
@@ -37,11 +48,16 @@ class AlarmWatch:
     """
 
     def __init__(
-        self, machine: Machine, settings: AlertSettings, certificates: Callable[[], Sequence[CertificateExpiry]]
+        self,
+        machine: Machine,
+        settings: AlertSettings,
+        certificates: Callable[[], Sequence[CertificateExpiry]],
+        credential_problems: Callable[[], Sequence[UnusableFile]] = tuple,
     ) -> None:
         self._machine = machine
         self._settings = settings
         self._certificates = certificates
+        self._credential_problems = credential_problems
         # The alarms that should be raised or resolved. The key is (the alarm's kind with its node or queue, whether to
         # raise it), and the value is the monotonic time since which that has been so.
         self._differs_since_s: dict[tuple[Subject, bool], float] = {}
@@ -56,6 +72,7 @@ class AlarmWatch:
         found = list(self._node_alarms(view, now_ms))
         if view.leader_id == view.node_id:
             found += [*self._cluster_alarms(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
+            found += islice(self._expiring_grants(now_ms), MAX_EXPIRING_GRANTS)
         present, alarms = {subject_of(alarm): alarm for alarm in found}, self._machine.alerts.alarms
         differences = [(subject, True) for subject in present if subject not in alarms]
         differences += [
@@ -81,6 +98,9 @@ class AlarmWatch:
             expiry = datetime.fromtimestamp(first.expires_ms // 1000, UTC)
             message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
             yield Alert(kind=alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING, node=node, message=message)
+        if self._machine.level >= levels.LEVEL_4 and (problems := self._credential_problems()):
+            message = f"Node {node} cannot use its credentials: {'. '.join(map(str, problems))}."
+            yield Alert(kind=alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE, node=node, message=message)
 
     def _cluster_alarms(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
         if not takes_work:
@@ -99,6 +119,32 @@ class AlarmWatch:
         ):
             if texts:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
+
+    def _expiring_grants(self, now_ms: int) -> Iterator[Alert]:
+        """Yields an alarm for each grant that expires within its notice period, or expired less than a day ago.
+
+        The period is a third of the grant's life, so that the rotation of a short-lived token resolves the alarm. It is
+        at least an hour, and at most the notice period of certificates.
+        """
+        if self._machine.level < levels.LEVEL_4:
+            return
+        longest_ms = self._settings.certificate_notice_ms
+        for grant in self._machine.access.expiring:
+            end_ms = ms_of(grant.expire_time)
+            if end_ms - now_ms >= longest_ms:
+                return
+            notice_ms = max(limits.HOUR_MS, (end_ms - ms_of(grant.create_time)) // 3)
+            if not -limits.DAY_MS < end_ms - now_ms < notice_ms:
+                continue
+            what = "token" if grant.kind == access_pb2.GRANT_KIND_TOKEN else "role of"
+            expiry = datetime.fromtimestamp(end_ms // 1000, UTC)
+            message = f"The {what} {grant.name} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
+            alarm = Alert(
+                kind=alert_pb2.ALERT_KIND_GRANT_EXPIRING, namespace=grant.namespace, grant=grant.name, message=message
+            )
+            # An open alarm about an earlier grant of this name must be resolved first, since its date is wrong.
+            if self._machine.alerts.alarms.get(subject_of(alarm), alarm).message == message:
+                yield alarm
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
         """Yields an alarm for each stalled queue, up to MAX_STALLED_QUEUES.

@@ -1,13 +1,17 @@
 """Applies PutGrant, RevokeGrant and SetAccessMode, which exist from cluster level 3 on.
 
-A grant gives a role to a token, a certificate or a person. The state machine only stores grants; the API layer enforces
-them.
+A grant gives a role to a token, a certificate or a person. The state machine stores grants, and the API layer enforces
+them. From level 4 on, the state machine also keeps these invariants, whatever the order of concurrent calls:
+
+* A cluster that enforces roles keeps an admin who can sign in (`model/grant_changes.py`).
+* A token that was revoked or replaced gets no new grant, unless the command says `reinstate`.
 """
 
 from dataclasses import replace
 
 from raftsched.internal.v1 import grants_pb2
-from raftsched.model import grants
+from raftsched.model import grant_changes, grants, levels
+from raftsched.model.alerts import to_timestamp
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
@@ -17,28 +21,57 @@ from raftsched.v1 import access_pb2
 
 
 def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done:
-    """Stores a new grant. Raises InvalidField or NameTaken."""
-    access, grant = context.access, command.grant
+    """Stores a grant, possibly in place of the one with its name. Raises InvalidField, NameTaken or PermissionDenied.
+
+    A replacement that changes nothing writes nothing, so a deployment may repeat it without ending any stream.
+    """
+    access, name, token = context.access, command.grant.name, command.token_sha256
     _check(command)
-    if grant.name in access.by_name:
-        raise NameTaken(f"A grant has the name {grant.name!r}; revoke it, or choose another name.", field="grant.name")
-    if command.token_sha256 in access.by_hash:
+    old = access.by_name.get(name)
+    if old is not None:
+        _check_replaceable(context, command, old.grant)
+    if token in access.by_hash and access.by_hash[token].name != name:
         raise InvalidField("is the hash of another grant's token; make a new token", field="token_sha256")
-    if len(access.by_name) >= grants.GRANTS_MAX:
+    if old is None and len(access.by_name) >= grants.GRANTS_MAX:
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
-    grant.create_time.FromMilliseconds(context.now_ms)
-    row = command.SerializeToString(deterministic=True)
-    context.writer.put(context.tables.meta, _key(grant.name), row)
-    context.access = replace(access, by_name={**access.by_name, grant.name: grants_pb2.PutGrant.FromString(row)})
+    command.grant.create_time.FromMilliseconds(context.now_ms)
+    if context.level < levels.LEVEL_4:
+        _store(context, command)
+        return Done()
+    was_revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token) is not None
+    if was_revoked and not command.reinstate:
+        message = "this token has been revoked or replaced; make a new token, or ask to reinstate it (--reinstate)"
+        raise InvalidField(message, field="token_sha256")
+    new = grants_pb2.PutGrant(grant=command.grant, token_sha256=token)
+    if old is not None:
+        new.replaced.extend(_overlapping(context, command, old))
+        if (old.grant.kind, old.token_sha256) == (new.grant.kind, token):
+            new.grant.create_time.CopyFrom(old.grant.create_time)
+        grant_changes.require_successor(
+            {**access.by_name, name: new}, old.grant, access.mode, command.sign_in, context.now_ms, field="replace"
+        )
+        if old.token_sha256 != token:
+            _remember_revoked(context, old)
+    if was_revoked:
+        context.writer.delete(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
+    if new != old:
+        _store(context, new)
     return Done()
 
 
 def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -> Done:
-    """Deletes a grant. Raises GrantNotFound, also if the command names a namespace other than the grant's."""
+    """Deletes a grant, together with the replaced tokens that are still valid under its name.
+
+    Raises GrantNotFound, also if the command names a namespace other than the grant's. From level 4 on, also raises
+    InvalidField and PermissionDenied.
+    """
     others = dict(context.access.by_name)
     stored = others.pop(command.name, None)
     if stored is None or command.namespace not in ("", stored.grant.namespace):
         raise GrantNotFound(field="name")
+    if context.level >= levels.LEVEL_4:
+        grant_changes.check_revocation(context.access.by_name, context.access.mode, command, context.now_ms)
+        _remember_revoked(context, stored)
     context.writer.delete(context.tables.meta, _key(command.name))
     context.access = replace(context.access, by_name=others)
     return Done()
@@ -48,6 +81,8 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
     """Sets whether roles are ignored, only observed, or enforced. Raises InvalidField."""
     if not command.mode or command.mode not in access_pb2.AccessMode.values():
         raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
+    if context.level >= levels.LEVEL_4:
+        grant_changes.check_mode_change(context.access.by_name, context.access.mode, command)
     if command.mode != context.access.mode:
         context.writer.put(context.tables.meta, meta_keys.META_ACCESS_MODE, bytes((command.mode,)))
         context.access = replace(context.access, mode=command.mode)
@@ -64,6 +99,51 @@ def _check(command: grants_pb2.PutGrant) -> None:
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
     if len(command.token_sha256) != (grants.HASH_BYTES if grant.kind == access_pb2.GRANT_KIND_TOKEN else 0):
         raise InvalidField("is required for a token, and not allowed for other kinds of grant", field="token_sha256")
+    if not 0 <= command.overlap_ms <= grants.OVERLAP_MAX_MS:
+        raise InvalidField("must be at most 366 days", field="overlap")
+
+
+def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, old: access_pb2.Grant) -> None:
+    """Raises NameTaken unless the command asks for a replacement or `old` has expired. Raises PermissionDenied."""
+    if context.level < levels.LEVEL_4:
+        raise NameTaken(f"A grant has the name {old.name!r}; revoke it, or choose another name.", field="grant.name")
+    if not command.replace and not grants.has_expired(old, context.now_ms):
+        raise NameTaken(f"A grant has the name {old.name!r}; replace it, or choose another name.", field="grant.name")
+    if command.HasField("namespace_admin"):
+        if old.namespace != command.namespace_admin.namespace:
+            raise NameTaken(f"A grant outside your namespace has the name {old.name!r}.", field="grant.name")
+        grant_changes.require_within(old, command.namespace_admin)
+
+
+def _overlapping(
+    context: ApplyContext, command: grants_pb2.PutGrant, old: grants_pb2.PutGrant
+) -> list[grants_pb2.PutGrant]:
+    """Returns the name's earlier tokens that stay valid after the command. An overlap never extends a token's life."""
+    kept = []
+    for earlier in (*old.replaced, old):
+        end_ms = int(min(grants.end_ms(earlier.grant), context.now_ms + command.overlap_ms))
+        if end_ms > context.now_ms and earlier.token_sha256 not in (b"", command.token_sha256):
+            kept.append(grants_pb2.PutGrant(grant=earlier.grant, token_sha256=earlier.token_sha256))
+            kept[-1].grant.expire_time.CopyFrom(to_timestamp(end_ms))
+    if len(kept) > grants.OVERLAPPING_MAX:
+        message = f"at most {grants.OVERLAPPING_MAX} replaced tokens of one name may be valid; wait, or leave it out"
+        raise InvalidField(message, field="overlap")
+    if any(one.grant.namespace != command.grant.namespace for one in kept):
+        # Otherwise the admin of the new namespace could revoke a token of the old one, whose own admin could not.
+        raise InvalidField("cannot be combined with a change of the namespace; use another name", field="overlap")
+    return kept
+
+
+def _remember_revoked(context: ApplyContext, stored: grants_pb2.PutGrant) -> None:
+    if stored.token_sha256:
+        context.writer.put(context.tables.meta, meta_keys.META_REVOKED_TOKEN + stored.token_sha256, b"")
+
+
+def _store(context: ApplyContext, stored: grants_pb2.PutGrant) -> None:
+    name, row = stored.grant.name, stored.SerializeToString(deterministic=True)
+    context.writer.put(context.tables.meta, _key(name), row)
+    by_name = {**context.access.by_name, name: grants_pb2.PutGrant.FromString(row)}
+    context.access = replace(context.access, by_name=by_name)
 
 
 def _key(name: str) -> bytes:

@@ -3,11 +3,12 @@
 The access mode says whether the cluster is open to all callers, or checks their roles.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from raftsched.internal.v1.grants_pb2 import PutGrant
+from raftsched.model.grants import end_ms
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -33,8 +34,18 @@ class AccessState:
 
     @cached_property
     def by_hash(self) -> Mapping[bytes, Grant]:
-        """The grants that have a token, by the SHA-256 hash of the token."""
-        return {one.token_sha256: one.grant for one in self.by_name.values() if one.token_sha256}
+        """The grants that have a token, by the SHA-256 hash of the token.
+
+        A token that was replaced with an overlap has its former grant, which expires at the end of the overlap.
+        """
+        every = (one for stored in self.by_name.values() for one in (stored, *stored.replaced))
+        return {one.token_sha256: one.grant for one in every if one.token_sha256}
+
+    @cached_property
+    def expiring(self) -> Sequence[Grant]:
+        """The grants that have an expiry time, earliest first."""
+        found = (one.grant for one in self.by_name.values() if one.grant.HasField("expire_time"))
+        return sorted(found, key=lambda grant: (end_ms(grant), grant.name))
 
     def find(self, kind: int, name: str) -> Grant | None:
         stored = self.by_name.get(name)

@@ -11,7 +11,7 @@ must delete with the record.
 from collections.abc import Callable, Iterable, Sequence, Set
 from typing import Any
 
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
@@ -45,7 +45,7 @@ def apply_recorded(
     record = command.audit
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
-    namespaces = namespaces_of(context, jobs)
+    namespaces = namespaces_of(context, jobs) | _namespaces_of_ended_grant(context, operation)
     earlier = _affected_predecessors(context, record.action, operation, jobs)
     _fill_in_name(context, record, operation, jobs)
     written, newest_job = context.writer.written_rows, context.state.jobs
@@ -155,6 +155,15 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
 
+def _namespaces_of_ended_grant(context: ApplyContext, operation: Any) -> set[str]:
+    """Returns the namespace, if any, of the grant that the operation revokes or replaces. Empty before level 4."""
+    if not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant) or context.level < levels.LEVEL_4:
+        return set()
+    name = operation.grant.name if isinstance(operation, grants_pb2.PutGrant) else operation.name
+    stored = context.access.by_name.get(name)
+    return {stored.grant.namespace} if stored is not None and stored.grant.namespace else set()
+
+
 def _fill_in_name(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
     """Fills in the record's name and namespace, if the call identified its job or workflow by id."""
     if record.name or not jobs:
@@ -181,7 +190,8 @@ def _assign_namespace(
         prefix = audit_rows.sections_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
         sections = b"".join(section for _, section in with_prefix(context.writer, context.tables.audit_links, prefix))
         return list(id_columns.split(sections, audit_rows.SUBJECT_BYTES))
-    if len(namespaces) == 1 and not record.namespace:
+    # The record of a new grant has that grant's namespace, where empty means all of them.
+    if len(namespaces) == 1 and not record.namespace and not isinstance(operation, grants_pb2.PutGrant):
         (record.namespace,) = namespaces
     return [audit_rows.namespace_subject(one) for one in sorted(namespaces - {record.namespace})]
 

@@ -60,8 +60,11 @@ META_MEMBERSHIP = b"membership"
 META_REMOVED = b"removed_executions"
 # The id (u64) of the newest backfill.
 META_BACKFILLS = b"backfills"
-# Prefix, then a grant's name: the grant, as the serialized internal.v1.PutGrant command that set it. From level 3 on.
+# Prefix, then a grant's name: the grant, as a serialized internal.v1.PutGrant. From level 3 on.
 META_GRANT = b"grant/"
+# Prefix, then a token's hash: the token has been revoked or replaced. The value is empty. Only a command that
+# reinstates the token deletes the row. From level 4 on.
+META_REVOKED_TOKEN = b"revoked_token/"
 # A value of raftsched.v1.AccessMode (u8); absent means open. The row can exist from level 3 on.
 META_ACCESS_MODE = b"access_mode"
 # Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.

@@ -2,12 +2,19 @@
 
 from pathlib import Path
 
-from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode
+from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
 from raftsched.model import levels
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken
-from raftsched.model.grants import token_hash
+from raftsched.model.grants import OVERLAPPING_MAX, end_ms, token_hash
 from raftsched.state.results import Done
-from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, GRANT_KIND_TOKEN, ROLE_EDITOR, Grant
+from raftsched.v1.access_pb2 import (
+    ACCESS_MODE_ENFORCE,
+    GRANT_KIND_PERSON,
+    GRANT_KIND_TOKEN,
+    ROLE_ADMIN,
+    ROLE_EDITOR,
+    Grant,
+)
 from tests.unit.state.support.machines import Node
 
 
@@ -18,7 +25,8 @@ def put(name: str, token: str) -> PutGrant:
 
 def test_a_snapshot_restores_the_grants_and_the_mode_and_notifies_the_watchers(tmp_path: Path) -> None:
     node, other = Node(tmp_path / "one"), Node(tmp_path / "other")
-    node.batch(put("ü" * 200, "a"), put("gone", "b"), RevokeGrant(name="gone"), SetAccessMode(mode=ACCESS_MODE_ENFORCE))
+    enforce = SetAccessMode(mode=ACCESS_MODE_ENFORCE, sign_in=SignIn(has_admin_token=True))
+    node.batch(put("ü" * 200, "a"), put("gone", "b"), RevokeGrant(name="gone"), enforce)
     node.machine.commit()
     node.machine.snapshot_to(tmp_path / "snapshot")
     modes: list[int] = []
@@ -26,6 +34,7 @@ def test_a_snapshot_restores_the_grants_and_the_mode_and_notifies_the_watchers(t
     other.machine.install_snapshot(tmp_path / "snapshot")
     assert modes == [ACCESS_MODE_ENFORCE]
     assert {key: grant.name for key, grant in other.machine.access.by_hash.items()} == {token_hash("a"): "ü" * 200}
+    other.refused(InvalidField, put("back", "b"))
     node.machine.close()
     other.machine.close()
 
@@ -38,6 +47,41 @@ def test_names_and_tokens_are_unique_and_a_namespace_revokes_only_its_own(tmp_pa
     node.refused(InvalidField, PutGrant(grant=put("bare", "c").grant))
     node.refused(GrantNotFound, RevokeGrant(name="api", namespace="bank"))
     node.want(Done, RevokeGrant(name="api", namespace="shop"))
+    node.machine.close()
+
+
+def test_of_two_revocations_through_different_nodes_the_second_leaves_the_last_admin(tmp_path: Path) -> None:
+    node, behind_proxy = Node(tmp_path / "state"), SignIn(accepts_persons=True)
+    node.want(Done, PutGrant(grant=Grant(name="ann", kind=GRANT_KIND_PERSON, role=ROLE_ADMIN)))
+    node.refused(InvalidField, SetAccessMode(mode=ACCESS_MODE_ENFORCE))
+    node.want(Done, SetAccessMode(mode=ACCESS_MODE_ENFORCE, sign_in=behind_proxy))
+    root = Grant(name="root", kind=GRANT_KIND_TOKEN, role=ROLE_ADMIN)
+    node.want(Done, PutGrant(grant=root, token_sha256=token_hash("root")))
+    node.batch(RevokeGrant(name="root", sign_in=behind_proxy), RevokeGrant(name="ann"))
+    assert list(node.machine.access.by_name) == ["ann"]
+    node.machine.close()
+
+
+def test_an_overlap_is_bounded_never_grows_and_ends_with_a_plain_replacement(tmp_path: Path) -> None:
+    node = Node(tmp_path / "state")
+
+    def rotate(token: str, overlap_ms: int) -> PutGrant:
+        command = put("api", token)
+        command.replace, command.overlap_ms = True, overlap_ms
+        return command
+
+    node.batch(rotate("0", 0), rotate("1", 60_000))
+    first_end_ms = node.now_ms + 60_000
+    node.batch(*(rotate(str(number), 120_000) for number in range(2, OVERLAPPING_MAX + 1)))
+    assert end_ms(node.machine.access.by_hash[token_hash("0")]) == first_end_ms
+    node.refused(InvalidField, rotate("one too many", 120_000))
+    node.want(Done, rotate("last", 0))
+    assert list(node.machine.access.by_hash) == [token_hash("last")]
+    node.refused(InvalidField, rotate("1", 0))
+    before = node.machine.access
+    node.advance(1_000)
+    node.want(Done, rotate("last", 0))
+    assert node.machine.access is before
     node.machine.close()
 
 

@@ -1,6 +1,7 @@
 """Extends the Hypothesis state machine of any_order.py with the remaining commands and job policies."""
 
 import random
+from typing import Any
 
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
@@ -9,7 +10,7 @@ from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import IMMEDIATE_KINDS
-from raftsched.model.grants import token_hash
+from raftsched.model.grants import is_cluster_admin, token_hash
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
@@ -101,12 +102,31 @@ class AnyCommand(AnyOrder):
         self.node.want(Done, command_pb2.RecordTimings(batch=batch, step_ms=step_ms, queues=[queue], figures=figures))
 
     @precondition(lambda self: self.node.machine.level > 2)
-    @rule(name=st.sampled_from("ab"), revokes=st.booleans(), mode=st.sampled_from(access_pb2.AccessMode.values()))
-    def change_access(self, name: str, revokes: bool, mode: int) -> None:
-        grant = access_pb2.Grant(name=name, kind=access_pb2.GRANT_KIND_TOKEN, role=access_pb2.ROLE_VIEWER)
-        put = grants_pb2.PutGrant(grant=grant, token_sha256=token_hash(name))
-        self.node.batch(grants_pb2.RevokeGrant(name=name) if revokes else put, grants_pb2.SetAccessMode(mode=mode))
-        assert (name in self.node.machine.access.by_name) != revokes
+    @rule(
+        name=st.sampled_from("ab"),
+        token=st.sampled_from(["", "x", "y", "z"]),
+        role=st.sampled_from([access_pb2.ROLE_VIEWER, access_pb2.ROLE_ADMIN]),
+        options=st.fixed_dictionaries(
+            {"replace": st.booleans(), "reinstate": st.booleans(), "overlap_ms": st.sampled_from([0, 5_000])}
+        ),
+        mode=st.sampled_from(access_pb2.AccessMode.values()),
+    )
+    def change_access(self, name: str, token: str, role: int, options: dict[str, Any], mode: int) -> None:
+        """Puts a grant, or revokes it if `token` is empty. Then sets the mode."""
+        machine = self.node.machine
+        grant = access_pb2.Grant(name=name, kind=access_pb2.GRANT_KIND_TOKEN, role=role)
+        put = grants_pb2.PutGrant(grant=grant, token_sha256=token_hash(name + token))
+        if machine.level > 3:
+            put.MergeFrom(grants_pb2.PutGrant(**options))
+        had_admin = machine.access.mode != access_pb2.ACCESS_MODE_ENFORCE or self._has_admin()
+        if isinstance(self.node.do(put if token else grants_pb2.RevokeGrant(name=name)), Done):
+            assert (name in machine.access.by_name) == bool(token)
+        self.node.do(grants_pb2.SetAccessMode(mode=mode))
+        if machine.level > 3 and had_admin and machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE:
+            assert self._has_admin()
+
+    def _has_admin(self) -> bool:
+        return any(is_cluster_admin(one.grant) for one in self.node.machine.access.by_name.values())
 
     @precondition(lambda self: self.node.machine.level > 2 and len(self.node.machine.sessions) < 4)
     @rule(namespace=st.sampled_from(["default", "shop"]), options=POLICIES)
@@ -116,6 +136,15 @@ class AnyCommand(AnyOrder):
         leased = self.node.lease(self.node.want(SessionOpened, opening).session, 5, *QUEUES)
         profiles = [self.node.machine.profile(self.node.execution(one).profile) for one in leased.executions]
         assert {one.namespace for one in profiles} <= {namespace}
+
+    @precondition(lambda self: self.node.machine.level > 3 and self.node.machine.sessions)
+    @rule(namespace=st.sampled_from(["default", "shop"]))
+    def restrict_session(self, namespace: str) -> None:
+        session = min(self.node.machine.sessions)
+        before = self.node.machine.handlers_of(session)
+        self.node.want(Done, command_pb2.RestrictSession(session=session, namespace=namespace))
+        after = self.node.machine.handlers_of(session)
+        assert (after.names, after.namespace) == (before.names, before.namespace or namespace)
 
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:

@@ -16,7 +16,7 @@ from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 
 
 def raise_alarm(context: ApplyContext, alert: Alert) -> None:
-    """Opens an alert for a cluster alarm, unless one of the same kind is already open for the same node and queue."""
+    """Opens an alert for a cluster alarm, unless one of the same kind is already open for the same subject."""
     if alerts.subject_of(alert) not in context.alerts.alarms:
         _open(context, alert)
 

@@ -1,0 +1,98 @@
+"""Decides whether a change of the grants or of the access mode is allowed.
+
+Two rules hold. The admin of a namespace manages only grants that give no more than its own. And no change brings a
+cluster that enforces roles closer to the time at which no admin of all namespaces can sign in.
+
+From level 4 on, the state machine makes these checks as it applies a command. At level 3, the API makes them before it
+proposes the command, so two concurrent calls can both pass.
+"""
+
+import math
+from collections.abc import Mapping
+
+from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
+from raftsched.model import grants
+from raftsched.model.errors import InvalidField, PermissionDenied
+from raftsched.v1 import access_pb2
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, Grant
+
+_ADVICE = "create one first: raftsched token create --role admin NAME"
+
+
+def check_mode_change(by_name: Mapping[str, PutGrant], mode: int, change: SetAccessMode) -> None:
+    """Raises InvalidField for a switch to ENFORCE without an admin who can sign in and never expires."""
+    if change.mode == ACCESS_MODE_ENFORCE != mode and not _has_admin_until(math.inf, by_name, change.sign_in):
+        message = "ENFORCE would lock everybody out: no admin who never expires can sign in at this node"
+        raise InvalidField(f"{message}; {_ADVICE}", field="mode")
+
+
+def check_revocation(by_name: Mapping[str, PutGrant], mode: int, revoke: RevokeGrant, now_ms: int) -> None:
+    """Raises PermissionDenied or InvalidField unless the grant, which must exist, may be revoked."""
+    others = dict(by_name)
+    ended = others.pop(revoke.name).grant
+    if revoke.HasField("namespace_admin"):
+        require_within(ended, revoke.namespace_admin)
+    require_successor(others, ended, mode, revoke.sign_in, now_ms, field="name")
+
+
+def require_successor(
+    remaining: Mapping[str, PutGrant], ended: Grant, mode: int, sign_in: SignIn, now_ms: int, *, field: str
+) -> None:
+    """Raises InvalidField if `ended` is an admin of all namespaces, and no remaining admin lasts at least as long.
+
+    `ended` counts even if it cannot sign in at the proposing node, since it may be the last way in at another node.
+    """
+    is_enforced = mode == ACCESS_MODE_ENFORCE or sign_in.enforces
+    if not is_enforced or not grants.is_cluster_admin(ended) or grants.has_expired(ended, now_ms):
+        return
+    if not _has_admin_until(grants.end_ms(ended), remaining, sign_in):
+        lasting = "expires no earlier" if ended.HasField("expire_time") else "never expires"
+        message = f"this would lock everybody out: after {ended.name}, no admin who {lasting} can sign in at this node"
+        raise InvalidField(f"{message}; {_ADVICE}", field=field)
+
+
+def _has_admin_until(end_ms: float, by_name: Mapping[str, PutGrant], sign_in: SignIn) -> bool:
+    accepted: dict[int, bool] = {
+        access_pb2.GRANT_KIND_TOKEN: True,
+        access_pb2.GRANT_KIND_CERTIFICATE: sign_in.accepts_certificates,
+        access_pb2.GRANT_KIND_PERSON: sign_in.accepts_persons,
+    }
+    return sign_in.has_admin_token or any(
+        grants.is_cluster_admin(one.grant) and accepted[one.grant.kind] and grants.end_ms(one.grant) >= end_ms
+        for one in by_name.values()
+    )
+
+
+def keep_within(grant: Grant, own: Grant) -> None:
+    """Restricts a grant that a namespace's admin creates, so that it gives no more than `own`, that admin's grant.
+
+    Caps the new grant's rate limits and expiry in place, and narrows a viewer's or operator's "all queues" to the
+    queues of `own`. Raises PermissionDenied unless the new grant is for a token, and then names only queues that `own`
+    includes.
+    """
+    if grant.kind != access_pb2.GRANT_KIND_TOKEN:
+        raise PermissionDenied("Only an admin of all namespaces may manage the role of a person or a certificate.")
+    if grants.ANY in grant.queues and grant.role in (access_pb2.ROLE_VIEWER, access_pb2.ROLE_OPERATOR):
+        grant.queues[:] = own.queues
+    if others := [queue for queue in grant.queues if not grants.allows_queue(own, queue)]:
+        raise PermissionDenied(f"{own.name} may not use the queue {others[0]}, so it cannot manage a token for it.")
+    grant.calls_per_s = min(grant.calls_per_s, own.calls_per_s)
+    of_workers = grants.DEFAULT_WORKER_STREAMS if grant.role == access_pb2.ROLE_WORKER else 0
+    grant.streams = min(grant.streams, max(own.streams, of_workers))
+    if grants.end_ms(grant) > grants.end_ms(own):
+        grant.expire_time.CopyFrom(own.expire_time)
+
+
+def require_within(grant: Grant, own: Grant) -> None:
+    """Raises PermissionDenied unless a namespace's admin, whose grant is `own`, could have given `grant`."""
+    given = Grant()
+    given.CopyFrom(grant)
+    keep_within(given, own)
+    if grant.role == access_pb2.ROLE_VIEWER or grants.ANY in own.queues:
+        # The narrowed list allows the same: a viewer starts no work, and "*" includes every queue.
+        given.queues[:] = grant.queues
+    if given != grant:
+        raise PermissionDenied(
+            f"{grant.name} has more queues, higher limits or a later expiry than {own.name} may give, so only an admin"
+            " of all namespaces may revoke or replace it."
+        )

@@ -1,0 +1,184 @@
+"""Replacing and revoking grants: an admin remains, a revoked token stays revoked, and no grant reaches too far."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from raftsched.cli.main import main
+from raftsched.client import AccessMode, Client, GrantKind, JobSpec, Node, Role
+from raftsched.client.errors import InvalidField, NameTaken, PermissionDenied, Unauthenticated
+from raftsched.model import levels
+from raftsched.node.auth_settings import AuthSettings
+from tests.unit.api.access.support import NOW, Teams
+from tests.unit.api.http.support import serving_http
+from tests.unit.api.support import another_node, running_api
+
+HOUR = timedelta(hours=1)
+both_levels = pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+
+
+@asynccontextmanager
+async def enforcing(path: Path, level: int) -> AsyncIterator[Teams]:
+    """Runs an empty node at `level` whose only admin is the token "root"."""
+    async with running_api(path, level=level) as api, AsyncExitStack() as stack:
+        admin = await stack.enter_async_context(Client([api.address], token="r" * 32))
+        await admin.create_token("root", Role.ADMIN, token="r" * 32)
+        await admin.set_access_mode(AccessMode.ENFORCE)
+        yield Teams(api, admin, "r" * 32, stack, {})
+
+
+async def run(teams: Teams, line: str) -> Result:
+    words = ["--node", teams.api.address, *line.split()]
+    return await asyncio.to_thread(CliRunner().invoke, main, words, env={"RAFTSCHED_TOKEN": teams.admin_token})
+
+
+async def role_of(teams: Teams, token: str) -> Role | None:
+    try:
+        grant = (await (await teams.using(token)).who_am_i()).grant
+    except Unauthenticated:
+        return None
+    return grant.role if grant else None
+
+
+@both_levels
+async def test_the_last_admin_who_can_sign_in_and_never_expires_is_not_revoked(tmp_path: Path, level: int) -> None:
+    async with enforcing(tmp_path, level) as teams:
+        await teams.token(Role.ADMIN, "shop")
+        await teams.token(Role.ADMIN, "", expires_in=HOUR)
+        await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.ADMIN)
+        await teams.admin.grant_role(GrantKind.CERTIFICATE, "CN=ops", Role.ADMIN)
+        with pytest.raises(InvalidField, match="lock everybody out"):
+            await teams.admin.revoke("root")
+        await teams.admin.set_access_mode(AccessMode.OPEN)
+        await teams.admin.revoke("root")
+        with pytest.raises(InvalidField, match="lock everybody out"):
+            await teams.admin.set_access_mode(AccessMode.ENFORCE)
+
+
+async def test_a_node_that_enforces_roles_by_itself_keeps_an_admin_too(tmp_path: Path) -> None:
+    async with running_api(tmp_path, auth=AuthSettings(enforce=True, admin_token="n" * 32)) as api:
+        async with Client([api.address], token="n" * 32) as client:
+            await client.create_token("ann", Role.ADMIN)
+            await client.revoke("ann")
+            token = (await client.create_token("bob", Role.ADMIN)).token
+        async with (
+            another_node(api.core, auth=AuthSettings(enforce=True)) as other,
+            Client([other.address], token=token) as client,
+        ):
+            with pytest.raises(InvalidField, match="lock everybody out"):
+                await client.revoke("bob")
+
+
+async def test_an_admin_replaces_its_own_token_but_not_by_a_lesser_one(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        for lesser in ("--role editor", "--role admin --namespace shop", "--role admin --expires-in 1d"):
+            assert "lock everybody out" in (await run(teams, f"token create root --replace {lesser}")).output
+        assert "add --replace" in (await run(teams, "token create root --role admin")).output
+        new = (await run(teams, "token create root --role admin --replace")).stdout.strip()
+        assert [await role_of(teams, token) for token in (teams.admin_token, new)] == [None, Role.ADMIN]
+
+
+async def test_level_3_replaces_every_token_but_the_callers_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
+    async with enforcing(tmp_path, levels.LEVEL_3) as teams:
+        old = await teams.token(Role.VIEWER)
+        assert "your own grant" in (await run(teams, "token create root --role admin --replace")).output
+        assert "NODE_TOO_OLD" in (await run(teams, "token create t1 --role editor --replace --overlap 1h")).output
+        assert await role_of(teams, old) == Role.VIEWER
+        new = (await run(teams, "token create t1 --role editor --replace")).stdout.strip()
+        assert [await role_of(teams, token) for token in (old, new)] == [None, Role.EDITOR]
+
+
+async def test_a_replaced_token_keeps_its_old_role_until_the_overlap_ends(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        old = await teams.token(Role.VIEWER, "")
+        new = (await run(teams, "token create t1 --role editor --replace --overlap 1h")).stdout.strip()
+        assert [await role_of(teams, token) for token in (old, new)] == [Role.VIEWER, Role.EDITOR]
+        assert [one.overlap_end_time async for one in teams.admin.grants()] == [None, NOW + HOUR]
+        teams.api.core.now_ms += 3_600_000
+        assert [await role_of(teams, token) for token in (old, new)] == [None, Role.EDITOR]
+        with pytest.raises(InvalidField, match="overlap"):
+            await teams.admin.create_token("t1", Role.VIEWER, overlap=HOUR)
+
+
+async def test_a_deployment_does_not_bring_back_a_revoked_token(tmp_path: Path) -> None:
+    (tmp_path / "token").write_text("w" * 32)
+    deploy = f"token create workers --role worker --from-file {tmp_path / 'token'} --replace"
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        assert (await run(teams, deploy)).exit_code == 0
+        await teams.admin.revoke("workers")
+        assert "--reinstate" in (await run(teams, deploy)).output
+        assert await role_of(teams, "w" * 32) is None
+        assert (await run(teams, f"{deploy} --reinstate")).exit_code == 0
+        assert await role_of(teams, "w" * 32) == Role.WORKER
+
+
+async def test_an_expired_grant_is_marked_and_frees_its_name(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        await teams.token(Role.VIEWER, expires_in=HOUR)
+        teams.api.core.now_ms += 3_600_000
+        assert (await run(teams, "token list")).output.count("expired") == 1
+        assert await role_of(teams, (await teams.admin.create_token("t1", Role.EDITOR)).token) == Role.EDITOR
+
+
+@both_levels
+async def test_a_namespace_admin_revokes_only_what_it_could_have_given(tmp_path: Path, level: int) -> None:
+    async with enforcing(tmp_path, level) as teams:
+        ours = await teams.client(Role.ADMIN)
+        await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.VIEWER, namespace="shop")
+        await teams.admin.create_token("shell", Role.WORKER, namespace="shop", queues=["shell"])
+        await teams.admin.create_token("wide", Role.OPERATOR, namespace="shop")
+        for name in ("ann", "shell", "wide"):
+            with pytest.raises(PermissionDenied):
+                await ours.revoke(name)
+        for name, revoker in (("ours", ours), ("theirs", teams.admin)):
+            await teams.admin.create_token(name, Role.VIEWER, namespace="shop")
+            await revoker.revoke(name)
+        trail = [one.name async for one in ours.audit() if one.action == "grant.revoke"]
+        assert trail == ["theirs", "ours"]
+
+
+async def test_a_namespace_admin_replaces_only_its_own_and_sees_a_token_leave(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        ours = await teams.client(Role.ADMIN)
+        await teams.token(Role.WORKER, queues=["shell"])
+        with pytest.raises(NameTaken):
+            await ours.create_token("root", Role.VIEWER, replace=True)
+        with pytest.raises(PermissionDenied):
+            await ours.create_token("t2", Role.VIEWER, replace=True)
+        before = [one.id async for one in ours.audit()]
+        await teams.admin.create_token("t2", Role.WORKER, replace=True)
+        assert [one.name async for one in ours.audit() if one.id not in before] == [""]
+
+
+async def test_rest_replaces_a_token_and_refuses_an_empty_value_that_would_widen_it(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams, serving_http(teams.api) as http:
+        admin, body = {"authorization": f"Bearer {teams.admin_token}"}, {"name": "t", "role": "OPERATOR"}
+        for query, empty in (
+            ("", {"namespace": ""}),
+            ("", {"namespace": None}),
+            ("", {"queues": []}),
+            ("?namespace=", {}),
+        ):
+            assert (await http.send(f"POST /api/grants{query}", body | empty, **admin)).status == 400
+        await http.ok("POST /api/grants", body, **admin)
+        replaced = await http.ok("POST /api/grants", body | {"replace": True, "overlap": "60s"}, **admin)
+        assert "overlap_end_time" in str(replaced)
+
+
+async def test_a_namespace_does_not_list_a_workflow_with_a_step_of_another(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        created = [
+            await teams.admin.create_workflow(
+                [Node("a", JobSpec("h", namespace="shop")), Node("b", JobSpec("h", namespace=second))]
+            )
+            for second in ("shop", "bank")
+        ]
+        assert [one.id async for one in (await teams.client(Role.VIEWER)).workflows()] == [created[0].id]
