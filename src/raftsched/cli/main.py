@@ -62,7 +62,7 @@ def main(
     Check the cluster:  raftsched cluster status
     Run your handlers:  raftsched worker module:app
     Register a job:     raftsched job create reports.nightly --cron "0 2 * * *"
-    Run it for real:    raftsched node --help
+    Run it for real:    raftsched cluster init --help
     Tab completion:     eval "$(_RAFTSCHED_COMPLETE=bash_source raftsched)"
     """
     context.obj = Connection(nodes, timeout_ms, as_json, tls_paths(context.params))
@@ -112,6 +112,7 @@ main.add_section(
     ["node.command:node"],
     [
         "cluster.commands:cluster",
+        "setup.command:init",
         *(f"cluster.membership_commands:{name}" for name in ("add", "remove", "transfer")),
         "cluster.verify_command:verify",
         "cluster.backup_commands:backup",

@@ -7,6 +7,7 @@ whether roles are enforced.
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
 
+from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model.errors import InvalidField
 
 
@@ -22,6 +23,8 @@ class AuthSettings:
     # trusted.
     user_header: str = ""
     trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()
+    # The grants that a new cluster starts with (api/access/initial_grants.py).
+    initial_grants: tuple[PutGrant, ...] = field(default=(), repr=False)
 
     def __post_init__(self) -> None:
         if bool(self.user_header) != bool(self.trusted_proxies):

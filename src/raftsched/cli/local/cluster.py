@@ -2,13 +2,18 @@
 
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
 from raftsched.cli.local.processes import Child, node_arguments, stop_children, taken_port
-from raftsched.client import NO_TLS, ClusterStatus, NodeHealth, SyncClient
-from raftsched.client.errors import RaftschedError
+from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
+from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.cli.setup.directory import ADMIN, WORKERS, ClusterDirectory
+from raftsched.client import NO_TLS, ClusterStatus, NodeHealth, SyncClient, TlsFiles
+from raftsched.client.errors import RaftschedError, Unauthenticated
+from raftsched.node.http_settings import is_loopback
+from raftsched.raft.peer_connection import split_address
 
 T = TypeVar("T")
 
@@ -35,32 +40,32 @@ class PortMismatch(Exception):
         super().__init__(f"the nodes in {directory} know each other by the ports {', '.join(map(str, ports))}")
 
 
-class LocalCluster:
-    """A cluster of nodes 1 to n, which listen on `ports` of 127.0.0.1 and keep their data and logs in `directory`.
+class ProcessCluster:
+    """The processes of nodes 1 to n and of their workers, which keep their logs in `directory`.
 
     `stop` shuts the processes down gracefully. Leaving the `with` block kills any that remain, which loses nothing,
     since every committed change is on disk.
     """
 
-    def __init__(self, directory: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        cluster_id: str,
+        addresses: Mapping[int, str],
+        arguments: Callable[[int], Sequence[str]],
+        probe: SyncClient,
+    ) -> None:
+        """`arguments` returns the arguments of `raftsched` that start a node. `probe` reads the nodes' status."""
         self.directory = directory
-        self._cluster_id = _cluster_id(directory, name)
-        self.addresses = {number: f"127.0.0.1:{port}" for number, port in enumerate(ports, start=1)}
-        if len(ports) == 1:
-            node_options = [*node_options, "--new-cluster"]
+        self._cluster_id = cluster_id
+        self.addresses = dict(addresses)
+        alone = ["--new-cluster"] if len(addresses) == 1 else []
         self.nodes = {
-            number: Child(
-                f"node {number}",
-                [
-                    *node_arguments(number, self.addresses, directory / f"node-{number}", self._cluster_id),
-                    *node_options,
-                ],
-                directory / "logs" / f"node-{number}.log",
-            )
-            for number in self.addresses
+            number: Child(f"node {number}", [*arguments(number), *alone], directory / "logs" / f"node-{number}.log")
+            for number in addresses
         }
         self.workers: list[Child] = []
-        self._probe = SyncClient(list(self.addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=NO_TLS)
+        self._probe = probe
 
     def __enter__(self) -> Self:
         return self
@@ -72,21 +77,16 @@ class LocalCluster:
         self._probe.close()
 
     def start_nodes(self) -> None:
-        """Starts all nodes without waiting for them. Raises PortMismatch and PortTaken."""
-        ports = [int(address.rpartition(":")[2]) for address in self.addresses.values()]
-        record = self.directory / "ports"
-        begun_with = [int(port) for port in record.read_text().split()] if record.exists() else ports
-        if begun_with != ports:
-            raise PortMismatch(self.directory, begun_with)
-        for number, address in self.addresses.items():
-            if (port := taken_port(address)) is not None:
-                raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
-        # The ports are recorded only for a new cluster. If the directory has nodes but no record, they may have been
-        # created with other ports, and recording the present ones could be wrong.
-        if not any(self.directory.glob("node-*")):
-            record.write_text(" ".join(map(str, ports)) + "\n")
+        """Starts all nodes without waiting for them. Raises PortTaken."""
+        self._check_ports()
         for node in self.nodes.values():
             node.start()
+
+    def _check_ports(self) -> None:
+        for number, address in self.addresses.items():
+            if (port := taken_port(address)) is not None:
+                host = address.rpartition(":")[0]
+                raise PortTaken(f"node {number} cannot listen on {host}:{port}: another process uses that port")
 
     def start_worker(self, name: str, arguments: Sequence[str], environment: dict[str, str] | None = None) -> Child:
         """Starts `raftsched worker` with these arguments and every node's address."""
@@ -99,11 +99,13 @@ class LocalCluster:
         return worker
 
     def status(self, number: int) -> ClusterStatus | None:
-        """Returns a node's status, or None if the node does not respond."""
+        """Returns a node's status, or None if the node does not respond. Raises Unauthenticated."""
         if not self.nodes[number].alive:
             return None
         try:
             response = self._probe.status(self.addresses[number])
+        except Unauthenticated:
+            raise
         except RaftschedError:
             return None
         # A node of another cluster may have taken the port.
@@ -163,6 +165,62 @@ class LocalCluster:
         """Drains the workers, then the nodes. Returns a message for each process that did not exit cleanly."""
         problems = stop_children([worker for worker in self.workers if worker.alive], STOP_GRACE_S)
         return problems + stop_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
+
+
+class LocalCluster(ProcessCluster):
+    """An open cluster, whose nodes listen on `ports` of 127.0.0.1 and keep their data in `directory`."""
+
+    def __init__(self, directory: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
+        self._ports = list(ports)
+        cluster_id = _cluster_id(directory, name)
+        addresses = {number: f"127.0.0.1:{port}" for number, port in enumerate(ports, start=1)}
+
+        def arguments(number: int) -> list[str]:
+            return [*node_arguments(number, addresses, directory / f"node-{number}", cluster_id), *node_options]
+
+        probe = SyncClient(list(addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=NO_TLS)
+        super().__init__(directory, cluster_id, addresses, arguments, probe)
+
+    def _check_ports(self) -> None:
+        """Also raises PortMismatch."""
+        record = self.directory / "ports"
+        begun_with = [int(port) for port in record.read_text().split()] if record.exists() else self._ports
+        if begun_with != self._ports:
+            raise PortMismatch(self.directory, begun_with)
+        super()._check_ports()
+        # The ports are recorded only for a new cluster. If the directory has nodes but no record, they may have been
+        # created with other ports, and recording the present ones could be wrong.
+        if not any(self.directory.glob("node-*")):
+            record.write_text(" ".join(map(str, self._ports)) + "\n")
+
+
+class ProtectedCluster(ProcessCluster):
+    """The cluster in a directory that `raftsched cluster init` wrote. Raises Failure, InvalidField and OSError."""
+
+    def __init__(self, files: ClusterDirectory, node_options: Sequence[str] = ()) -> None:
+        self.files = files
+        try:
+            config = node_config(read_settings_file(files.settings_file(1)))
+        except SettingsError as error:
+            raise Failure(f"node 1: {error}", exit_code=USAGE) from error
+        addresses = dict(config.peers)
+        if remote := [one for one in addresses.values() if not is_loopback(split_address(one)[0])]:
+            raise Failure(
+                f"the nodes in {files.path} are meant for other machines, such as {remote[0]}",
+                exit_code=USAGE,
+                advice="start each on its machine with raftsched node --config node.toml, or choose another --data",
+            )
+
+        def arguments(number: int) -> list[str]:
+            return ["node", "--config", str(files.settings_file(number)), *node_options]
+
+        credentials, token = TlsFiles(files.authority), files.token(ADMIN)
+        probe = SyncClient(list(addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=credentials, token=token)
+        super().__init__(files.path, config.cluster_id, addresses, arguments, probe)
+
+    def start_worker(self, name: str, arguments: Sequence[str], environment: dict[str, str] | None = None) -> Child:
+        access = {"RAFTSCHED_TLS_AUTHORITY": str(self.files.authority), "RAFTSCHED_TOKEN": self.files.token(WORKERS)}
+        return super().start_worker(name, arguments, access | (environment or {}))
 
 
 def _cluster_id(directory: Path, name: str) -> str:

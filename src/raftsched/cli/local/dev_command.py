@@ -1,5 +1,6 @@
 """`raftsched dev`: runs a cluster of real nodes, and optionally workers, on this machine for development."""
 
+import shlex
 import signal
 import time
 from collections.abc import Sequence
@@ -7,11 +8,22 @@ from pathlib import Path
 from types import FrameType
 
 import click
+from click.core import ParameterSource
 
-from raftsched.cli.local.cluster import LocalCluster, PortMismatch, PortTaken, WaitTimedOut
+from raftsched.cli.local.cluster import (
+    LocalCluster,
+    PortMismatch,
+    PortTaken,
+    ProcessCluster,
+    ProtectedCluster,
+    WaitTimedOut,
+)
 from raftsched.cli.local.processes import ProcessEnded
 from raftsched.cli.parsing.values import HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
+from raftsched.cli.setup.addresses import parse_nodes
+from raftsched.cli.setup.directory import ADMIN, ClusterDirectory, Plan
+from raftsched.client.errors import Unauthenticated
 
 DEFAULT_BASE_PORT = 7101
 _START_WITHIN_S = 60.0
@@ -38,6 +50,11 @@ _POLL_S = 0.3
     help="Port of node 1; the other nodes take the next ports.",
 )
 @click.option(
+    "--protected",
+    is_flag=True,
+    help="Give a new cluster TLS, a cluster secret and tokens. A directory from `cluster init` has them already.",
+)
+@click.option(
     "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
 )
 @click.option("--reload", is_flag=True, help="Restart that worker when a Python file in this directory changes.")
@@ -53,6 +70,7 @@ def dev(
     directory: Path,
     count: str,
     base_port: int,
+    protected: bool,
     application: str | None,
     reload: bool,
     shell: bool,
@@ -67,6 +85,7 @@ def dev(
     Examples:
       raftsched dev
       raftsched dev --worker myapp:app --data /var/tmp/try
+      raftsched dev --protected --data protected
       tail -F raftsched-dev/logs/*.log         (this and the next in another terminal)
       raftsched cluster status
     """
@@ -78,7 +97,7 @@ def dev(
         try:
             directory.mkdir(parents=True, exist_ok=True)
             options = [f"--allow-webhook={url}" for url in webhooks]
-            cluster = LocalCluster(directory.resolve(), range(base_port, base_port + int(count)), "dev", options)
+            cluster = _cluster(directory.resolve(), range(base_port, base_port + int(count)), protected, options)
         except OSError as error:
             raise Failure(
                 f"{error.filename or directory}: {error.strerror}",
@@ -110,6 +129,10 @@ def dev(
                     advice="stop that process (another raftsched dev?), or choose another --base-port and another "
                     "--data",
                 ) from error
+            except Unauthenticated as error:
+                cluster.stop()
+                advice = f"put a valid token into {ClusterDirectory(directory).environment_file(ADMIN)}"
+                raise Failure(error.message, advice=advice) from error
             except (ProcessEnded, WaitTimedOut) as error:
                 cluster.stop()
                 raise Failure(str(error), advice="read the log; the other processes have been stopped") from error
@@ -118,6 +141,30 @@ def dev(
         if problems:
             raise Failure("; ".join(problems))
         click.echo("all processes have exited cleanly")
+
+
+def _cluster(directory: Path, ports: Sequence[int], protected: bool, options: Sequence[str]) -> ProcessCluster:
+    """Returns the directory's cluster. A protected one has its nodes and ports in its settings files."""
+    files = ClusterDirectory(directory)
+    if protected and not files.node_count:
+        if any(directory.glob("node-*")):
+            advice = "choose another directory with --data"
+            raise Failure(f"--protected: {directory} has an open cluster", exit_code=USAGE, advice=advice)
+        try:
+            nodes = parse_nodes([f"127.0.0.1:{port}" for port in ports])
+        except ValueError as error:
+            raise Failure(f"--base-port: {error}", exit_code=USAGE) from None
+        files.create(Plan(nodes, namespace="*", queues=["*"]))
+    if not files.node_count:
+        return LocalCluster(directory, ports, "dev", options)
+    cluster = ProtectedCluster(files, options)
+    own = [int(address.rpartition(":")[2]) for address in cluster.addresses.values()]
+    source = click.get_current_context().get_parameter_source
+    differs = {"count": len(own) != len(ports), "base_port": own[0] != ports[0]}
+    if any(differs[name] and source(name) != ParameterSource.DEFAULT for name in differs):
+        with cluster:
+            raise Failure(str(PortMismatch(directory, own)), exit_code=USAGE, advice="omit --base-port and --nodes")
+    return cluster
 
 
 def _other_ports_advice(ports: Sequence[int]) -> str:
@@ -129,7 +176,7 @@ def _other_ports_advice(ports: Sequence[int]) -> str:
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 
 
-def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: bool, stop: list[int]) -> None:
+def _start(cluster: ProcessCluster, application: str | None, reload: bool, shell: bool, stop: list[int]) -> None:
     cluster.start_nodes()
     for number, address in cluster.addresses.items():
         node = cluster.nodes[number]
@@ -145,11 +192,11 @@ def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: 
         click.echo(f"{worker.name}   process {worker.pid}   log {worker.log_path}")
     if urls := cluster.http_urls():
         click.echo(f"dashboard and REST API   {'   '.join(urls)}")
-    nodes = " ".join(cluster.addresses.values())
-    click.echo(
-        f"the cluster is up; node {cluster.leader()} leads. For other terminals:\n\n"
-        f"  export RAFTSCHED_NODES='{nodes}'\n"
-    )
+    if isinstance(cluster, ProtectedCluster):
+        variables = f"set -a; . {shlex.quote(str(cluster.files.environment_file(ADMIN)))}; set +a"
+    else:
+        variables = f"export RAFTSCHED_NODES='{' '.join(cluster.addresses.values())}'"
+    click.echo(f"the cluster is up; node {cluster.leader()} leads. For other terminals:\n\n  {variables}\n")
     if not cluster.workers:
         click.echo("no worker runs yet: raftsched worker module:app, or raftsched worker --shell\n")
     click.echo("Ctrl-C stops everything")

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from raftsched.cli.node.http_options import read_token
+from raftsched.cli.node.initial_tokens import read_initial_tokens
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import HomePath
 from raftsched.model.errors import InvalidField
@@ -19,6 +20,12 @@ auth_options = option_group(
         "--auth-admin-token-file",
         type=HomePath(path_type=Path),
         help="File with a token that has the admin role in all namespaces, on this node only.",
+    ),
+    click.option(
+        "--auth-initial-tokens-file",
+        type=HomePath(path_type=Path),
+        help="File with the roles and hashes of a new cluster's tokens, from `cluster init`. A cluster whose access "
+        "mode was never set creates these tokens, and then enforces roles.",
     ),
     click.option(
         "--auth-enforce/--no-auth-enforce",
@@ -42,7 +49,7 @@ auth_options = option_group(
 
 
 def auth_settings(settings: Mapping[str, Any]) -> AuthSettings:
-    """Builds AuthSettings from the settings whose names begin with "auth_", and reads the token file.
+    """Builds AuthSettings from the settings whose names begin with "auth_", and reads the files that they name.
 
     Raises InvalidField.
     """
@@ -55,6 +62,7 @@ def auth_settings(settings: Mapping[str, Any]) -> AuthSettings:
 
     return AuthSettings(
         admin_token=read("admin_token_file", read_token),
+        initial_grants=read("initial_tokens_file", read_initial_tokens, ()),
         enforce=settings.get("auth_enforce", False),
         user_header=read("user_header", _header_name),
         trusted_proxies=read(

@@ -7,6 +7,7 @@ All sources are converted to one flat dictionary, keyed by the parameter names o
 key` becomes "tls_key", and `session_ttl = "5s"` becomes "session_ttl_ms".
 """
 
+import os
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -181,7 +182,8 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
     if missing:
         raise SettingsError(f"TLS needs a certificate, a key and a CA; missing: {', '.join(missing)}")
     for name in names:
-        if not settings[name].is_file():
+        # Unlike Path.is_file, this does not raise for a name that is too long, such as a key in place of its path.
+        if not os.path.isfile(settings[name]):
             raise SettingsError(f"{name}: there is no file {settings[name]}")
     certificate, key, ca = (settings[name] for name in names)
     return TlsFiles(certificate, key, ca, settings.get("tls_require_client_certificate", True))
@@ -387,7 +389,13 @@ _TABLES: dict[str, dict[str, _Reader]] = {
         "insecure": _flag,
         **dict.fromkeys(("certificate", "key", "read_token_file", "write_token_file"), _path),
     },
-    "auth": {"admin_token_file": _path, "enforce": _flag, "user_header": _text, "trusted_proxies": _texts},
+    "auth": {
+        "admin_token_file": _path,
+        "initial_tokens_file": _path,
+        "enforce": _flag,
+        "user_header": _text,
+        "trusted_proxies": _texts,
+    },
     "upgrade": {"hold": _flag, "alarm_after": _duration},
     "alerts": {
         "allow_webhooks": _texts,

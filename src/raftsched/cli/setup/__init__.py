@@ -1,0 +1,1 @@
+"""`raftsched cluster init`: writes the settings, certificates and tokens of a new, protected cluster."""

@@ -1,0 +1,49 @@
+"""The first commands of docs/operating/install.md, run by a real shell, give a protected cluster its first job."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from raftsched.cli.setup.directory import ClusterDirectory
+from tests.cluster.processes import ROOT, free_ports
+from tests.waiting import DEADLINE_S
+
+PAGE = ROOT / "docs" / "operating" / "install.md"
+
+
+def run_in_shell(script: str, directory: Path) -> str:
+    """Runs a script that starts `raftsched dev` in the background, stops that afterwards, and returns the output."""
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    command = ["timeout", str(3 * DEADLINE_S), "bash", "-ec", f"trap 'kill %1; wait' EXIT\n{script}"]
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "all processes have exited cleanly" in done.stdout
+    return done.stdout
+
+
+def test_a_protected_cluster_runs_its_first_job_after_at_most_six_commands(tmp_path: Path) -> None:
+    script = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)[0]
+    assert len(re.split(r"[;\n]", script.strip())) <= 6
+    addresses = " ".join(f"127.0.0.1:{port}" for port in free_ports(3))
+    output = run_in_shell(script.replace("init trial", f"init trial {addresses}"), tmp_path)
+    assert "SUCCEEDED" in output
+    assert "node 3 " in output
+
+
+@pytest.mark.soak
+def test_dev_creates_a_protected_cluster_and_continues_it(tmp_path: Path) -> None:
+    script = f"""
+        raftsched dev --protected --nodes 1 --base-port {free_ports(1)[0]} --shell &
+        until test -e raftsched-dev/node-1; do sleep 0.1; done
+        set -a; . raftsched-dev/application.env; set +a
+        raftsched job create shell.run --payload '{{"command": "true"}}' --queue shell --wait --timeout 1m
+        RAFTSCHED_TOKEN= raftsched --json job list 2>&1 | grep UNAUTHENTICATED
+    """
+    assert "SUCCEEDED" in run_in_shell(script, tmp_path)
+    token = ClusterDirectory(tmp_path / "raftsched-dev").token("admin")
+    assert "SUCCEEDED" in run_in_shell(script.replace("--protected", ""), tmp_path)
+    assert ClusterDirectory(tmp_path / "raftsched-dev").token("admin") == token
