@@ -1,12 +1,47 @@
-"""Creates a CA and its certificates for tests, with `raftsched certs`."""
+"""Creates a CA and its certificates for tests, with `raftsched certs` or, for unusual ones, directly."""
 
 import ssl
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 from click.testing import CliRunner, Result
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
+from raftsched.cli.certs import signing
 from raftsched.cli.main import main
 from raftsched.node.config import TlsFiles
+
+SERVER, CLIENT = x509.OID_SERVER_AUTH, x509.OID_CLIENT_AUTH
+
+
+class Issued:
+    """A key and its certificate, which is a CA's if it has no `uses`. `valid_s` counts from now."""
+
+    def __init__(
+        self,
+        name: str,
+        issuer: "Issued | None" = None,
+        uses: list[x509.ObjectIdentifier] | None = None,
+        *,
+        host: str = "127.0.0.1",
+        valid_s: tuple[int, int] = (-3_600, 90 * 86_400),
+        key: Any = None,
+    ) -> None:
+        self.name, self.key = signing.subject(name), key or signing.new_key()
+        issuer = issuer or self
+        span = (datetime.now(UTC) + timedelta(seconds=one) for one in valid_s)
+        builder = x509.CertificateBuilder(
+            issuer.name, self.name, self.key.public_key(), x509.random_serial_number(), *span
+        )
+        builder = builder.add_extension(x509.BasicConstraints(not uses, None), critical=True)
+        if uses:
+            builder = builder.add_extension(x509.ExtendedKeyUsage(uses), critical=False)
+            builder = builder.add_extension(x509.SubjectAlternativeName([signing.host_name(host)]), critical=False)
+        pem = serialization.Encoding.PEM
+        self.pem = builder.sign(issuer.key, hashes.SHA256()).public_bytes(pem)
+        self.key_pem = self.key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 
 class Certs:

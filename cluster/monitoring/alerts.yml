@@ -106,6 +106,16 @@ groups:
           summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 30 days."
           description: "Rotate the certificate; see docs/operating/tls.md."
 
+      - alert: RaftschedCredentialUnusable
+        expr: |
+          raftsched_credential_unusable
+          or last_over_time(raftsched_credential_unusable[10m]) unless on (job, instance) raftsched_build_info
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use {{ $labels.file }} ({{ $labels.cause }})."
+          description: "raftsched cluster status gives the details; see docs/operating/tls.md."
+
   - name: raftsched-jobs
     rules:
       - alert: RaftschedQueueStalled

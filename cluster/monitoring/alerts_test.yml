@@ -150,6 +150,20 @@ tests:
       - {expr: *CertificateExpiring, eval_time: 2m, exp_samples: [{value: 1}]}
       - {expr: *CertificateExpiring, eval_time: 3m, exp_samples: []}
 
+  - name: RaftschedCredentialUnusable
+    interval: 1m
+    input_series:
+      - series: raftsched_credential_unusable{job="raftsched", instance="a", file="node.pem", cause="expired"}
+        values: _ 1 1 stale
+      - series: raftsched_build_info{job="raftsched", instance="a"}
+        values: 1x4
+    promql_expr_test:
+      - expr: &CredentialUnusable count(ALERTS{alertname="RaftschedCredentialUnusable", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - {expr: *CredentialUnusable, eval_time: 2m, exp_samples: [{value: 1}]}
+      - {expr: *CredentialUnusable, eval_time: 3m, exp_samples: []}
+
   - name: RaftschedQueueStalled
     interval: 1m
     input_series:

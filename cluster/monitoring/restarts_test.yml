@@ -130,6 +130,18 @@ tests:
         eval_time: 41m
         exp_samples: [{value: 12}]
 
+  - name: RaftschedCredentialUnusable
+    interval: 1m
+    input_series:
+      - series: raftsched_credential_unusable{job="raftsched", instance="a"}
+        values: 1x30 stale _x6 1x5
+      - series: raftsched_build_info{job="raftsched", instance="a"}
+        values: 1x30 stale _x6 1x5
+    promql_expr_test:
+      - expr: sum_over_time(count(ALERTS{alertname="RaftschedCredentialUnusable", alertstate="firing"})[11m30s:1m])
+        eval_time: 41m
+        exp_samples: [{value: 12}]
+
   - name: RaftschedQueueStalled
     interval: 1m
     input_series:

@@ -107,7 +107,7 @@ def objection(layer: str, name: str) -> str | None:
     parts = name.split(".")
     if layer in PURE_LAYERS and parts[0] in NOT_IN_PURE_LAYERS:
         return f"{layer}/ is pure"
-    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {"v1", "descriptors", layer}:
+    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {"v1", "descriptors", "masking", "pki", layer}:
         return None
     if layer == "client":
         return "client/ knows only itself and the stubs"
@@ -225,7 +225,7 @@ def test_state_uses_named_row_fields_and_distinguishes_keys_from_rows() -> None:
 
 def test_every_directory_of_the_package_is_a_known_layer() -> None:
     directories = {path.name for path in PACKAGE.iterdir() if path.is_dir() and path.name != "__pycache__"}
-    assert directories <= {*LAYERS, "client", "dashboard", "v1", "internal"}
+    assert directories <= {*LAYERS, "client", "dashboard", "pki", "v1", "internal"}
 
 
 def test_no_test_module_is_imported() -> None:

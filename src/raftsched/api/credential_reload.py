@@ -13,7 +13,8 @@ from contextlib import suppress
 
 import grpc
 
-from raftsched.node.credentials.files import Credentials, HttpTls
+from raftsched.node.credentials.files import Credentials
+from raftsched.node.credentials.loaded import HttpTls
 from raftsched.node.credentials.watched import Watched
 from raftsched.raft.peer_auth import PeerAuth
 
@@ -48,7 +49,7 @@ def grpc_credentials(credentials: Credentials) -> grpc.ServerCredentials | None:
     in_use = tls.value
 
     def configuration() -> grpc.ServerCertificateConfiguration:
-        return grpc.ssl_server_certificate_configuration([(in_use.key, in_use.certificate)], in_use.ca_bundle)
+        return grpc.ssl_server_certificate_configuration([(in_use.pair.key, in_use.pair.chain)], in_use.bundle.pem)
 
     def renewed() -> grpc.ServerCertificateConfiguration | None:
         """Returns the new configuration, or None if it is unchanged. gRPC calls this before each handshake."""

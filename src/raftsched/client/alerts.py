@@ -52,6 +52,7 @@ class AlertKind(StrEnum):
     GRANT_EXPIRING = "GRANT_EXPIRING"
     CLOCK = "CLOCK"
     NO_QUORUM = "NO_QUORUM"
+    CREDENTIAL_UNUSABLE = "CREDENTIAL_UNUSABLE"
 
 
 class AlertEnd(StrEnum):

@@ -11,6 +11,7 @@ from raftsched.model.meters import Series
 from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.node.disk_watch import DiskReading
 from raftsched.node.engine import Engine
+from raftsched.pki.pem import UnusableFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +29,7 @@ class Vitals:
     # How far this machine's clock is ahead of the cluster's time.
     clock_offset_ms: int | None
     certificates: tuple[CertificateExpiry, ...] = ()
+    credential_problems: tuple[UnusableFile, ...] = ()
 
 
 def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
@@ -43,4 +45,5 @@ def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
         refuses_work=engine.disk_watch.refusal() is not None,
         clock_offset_ms=None if behind_ms is None else -behind_ms,
         certificates=engine.credential_status().expiries,
+        credential_problems=engine.credential_status().problems,
     )

@@ -5,13 +5,11 @@ other in a TLS 1.3 handshake. The connection is then as safe as one with certifi
 """
 
 import hashlib
-import os
 import ssl
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+
+from raftsched.pki.pem import present, trust
 
 # A node that dials with a secret first sends a preamble: this byte, and an id derived from the secret, by which the
 # listener picks among its secrets. Neither a TLS handshake nor an unauthenticated node's first message begins with this
@@ -75,31 +73,10 @@ def secret_auth(secret: str) -> PeerAuth:
     return PeerAuth(preamble=SECRET_PREFIX + derived(b"id", PREAMBLE_BYTES - len(SECRET_PREFIX)), tls=tls)
 
 
-def load_key_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
-    """Loads a PEM certificate and key into the context. Raises ssl.SSLError."""
-    with _as_file(certificate) as certificate_file, _as_file(key) as key_file:
-        # Without the empty password, OpenSSL would prompt on the terminal if the key is encrypted.
-        context.load_cert_chain(certificate_file, key_file, password="")
-
-
 def _mutual_tls(certificate: bytes, key: bytes, ca_bundle: bytes) -> PeerTls:
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.verify_mode = ssl.CERT_REQUIRED
     for context in (server, client):
-        load_key_pair(context, certificate, key)
-        with _as_file(ca_bundle) as ca_file:
-            context.load_verify_locations(ca_file)
+        present(context, certificate, key)
+        trust(context, ca_bundle)
     return PeerTls(server, client)
-
-
-@contextmanager
-def _as_file(content: bytes) -> Iterator[str]:
-    """Yields the path of a temporary file with `content`, since `ssl` reads keys only from files.
-
-    On Linux the file exists only in memory.
-    """
-    in_memory = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
-    with open(os.memfd_create("pem"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
-        file.write(content)
-        file.flush()
-        yield f"/proc/self/fd/{file.fileno()}" if in_memory else file.name

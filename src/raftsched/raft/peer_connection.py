@@ -103,7 +103,7 @@ class PeerConnection:
         if not self.auth.ca_digest or not isinstance(self._socket, ssl.SSLSocket):
             return True
         certificate = self._socket.getpeercert() or {}
-        return _names_host(certificate.get("subjectAltName", ()), host)
+        return names_host(certificate.get("subjectAltName", ()), host)
 
     def close(self) -> None:
         self._socket.close()
@@ -217,7 +217,7 @@ def _may_serve(certificate: bytes) -> bool:
     return x509.OID_SERVER_AUTH in uses.value
 
 
-def _names_host(names: Any, host: str) -> bool:
+def names_host(names: Any, host: str) -> bool:
     """Whether a certificate's subjectAltName, as (kind, name) pairs, matches `host`.
 
     A first label of "*" matches any one label, as in RFC 6125.

@@ -59,11 +59,10 @@ def test_a_file_that_stays_unusable_raises_an_alarm_that_names_it(node: Node) ->
     problems = [UnusableFile(Path("node.pem"), "expired", "node.pem has expired")]
     watch = AlarmWatch(node.machine, AlertSettings(), tuple, lambda: problems)
     for now_s, expected in ((0, []), (5, ["Node 1 cannot use its credentials: node.pem has expired."])):
-        node.advance(now_s * 1000)
         report = alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
         watch.check(LEADER, report, takes_work=True, now_ms=node.now_ms, now_s=now_s)
         assert [alarm.message for alarm in report.raised] == expected
-    node.do(report)
+        node.do(report)
     assert watch_for(node, replace(LEADER, node_id=2, leader_id=2), 10) == ["1 CREDENTIAL_UNUSABLE 1"]
     assert watch_for(node, LEADER, 10) == []
 

@@ -15,7 +15,7 @@ from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft import peer_handshake, tcp_peers
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
-from raftsched.raft.peer_connection import PeerConnection, _names_host, peer_address
+from raftsched.raft.peer_connection import PeerConnection, names_host, peer_address
 from raftsched.raft.peer_handshake import PeerListener
 from raftsched.raft.tcp_peers import TcpPeers
 from tests.unit.raft.bomb import Bomb
@@ -452,7 +452,7 @@ async def test_evicting_a_connection_during_its_admission_is_harmless(
     ],
 )
 def test_certificate_names_are_matched_against_the_host(name: tuple[str, str], host: str, is_named: bool) -> None:
-    assert _names_host([("DNS", "other"), name], host) == is_named
+    assert names_host([("DNS", "other"), name], host) == is_named
 
 
 async def test_nothing_is_sent_before_the_transport_is_started() -> None:

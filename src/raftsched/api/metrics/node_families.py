@@ -67,6 +67,12 @@ def setup(vitals: Vitals) -> Iterator[Metric]:
         {(one.use,): one.expires_ms / 1000 for one in vitals.certificates},
     )
     yield gauges(
+        "credential_unusable",
+        "1 for each TLS or cluster secret file that the node has refused, or uses although it does not work.",
+        ["file", "cause"],
+        {(str(one.path), one.cause): 1 for one in vitals.credential_problems},
+    )
+    yield gauges(
         "build_info",
         "Always 1; the labels carry the information.",
         ["version", "level", "cluster_id", "node_id"],

@@ -8,7 +8,8 @@ import grpc
 
 from raftsched.client.errors import RaftschedError, Unavailable, from_rpc
 from raftsched.client.transport.failover import more_informative
-from raftsched.client.transport.network import CHANNEL_OPTIONS
+from raftsched.client.transport.network import CHANNEL_OPTIONS, unreachable_error, was_never_sent
+from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.token import TokenSource
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 
@@ -52,4 +53,7 @@ def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> I
             yield ClusterServiceStub(channel)
         except grpc.RpcError as failure:
             # The cast is safe: a failed blocking call has the same methods as AioRpcError.
-            raise from_rpc(cast("grpc.aio.AioRpcError", failure)) from None
+            error = from_rpc(cast("grpc.aio.AioRpcError", failure))
+            if was_never_sent(error) and certificate_problem(credentials, error.message):
+                error = unreachable_error([address], error, credentials)
+            raise error from None

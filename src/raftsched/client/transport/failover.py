@@ -24,6 +24,7 @@ from raftsched.client.errors import (
 )
 from raftsched.client.transport import blocking
 from raftsched.client.transport.network import unreachable_error, was_never_sent
+from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.client.transport.target import Target
 
@@ -214,11 +215,14 @@ class NodePool(ABC):
             is_probe = node.timeouts and node.cooldown_until_s <= sent_s
             limit_s = max(_PROBE_S, 2 * self._response_time_s) if is_probe else attempt_s
             within_s = max(min(deadline_s - sent_s, limit_s), 0.001)
+            sent_token = self.target.token.latest
             try:
                 response = await self._attempt(node, method, request, within_s)
             except RaftschedError as failure:
                 # The traceback would tie this frame and the attempt's connection into a reference cycle.
                 error = error_of(failure, mutates=mutates).with_traceback(None)
+                if self.target.token.has_replacement(sent_token, error) and blocking.now_s() < deadline_s:
+                    continue
                 if not error.retryable:
                     raise final_error(error, best_error, mutates=mutates) from None
                 best_error = more_informative(error, best_error, mutates=mutates)
@@ -238,12 +242,14 @@ class NodePool(ABC):
                 backoff_s = min(backoff_s * 2, _MAX_BACKOFF_S)
             if now_s + wait_s >= deadline_s or (wait_s and is_one_round):
                 tried = self.addresses if address is None else (address,)
-                raise unreachable_error(tried, best_error) if was_never_sent(best_error) else best_error
+                if was_never_sent(best_error):
+                    raise unreachable_error(tried, best_error, self.target.credentials)
+                raise best_error
             if wait_s and address is None and not self._has_warned and was_never_sent(best_error):
                 if now_s < began_s + _WARN_AFTER_S:
                     wait_s = min(wait_s, began_s + _WARN_AFTER_S - now_s)
                 else:
-                    self._warn(deadline_s - now_s)
+                    self._warn(deadline_s - now_s, best_error)
             await blocking.sleep(wait_s)
 
     def _first_attempt_s(self, timeout_s: float) -> float:  # noqa: ARG002
@@ -255,9 +261,11 @@ class NodePool(ABC):
         self._response_time_s = max(took_s, self._response_time_s / 2)
         self._has_warned = False
 
-    def _warn(self, left_s: float) -> None:
+    def _warn(self, left_s: float, cause: RaftschedError) -> None:
         self._has_warned = True
-        logger.warning("no node responds at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
+        problem = certificate_problem(self.target.credentials, cause.message)
+        where = ", ".join(self.addresses) + (problem and f", and {problem}")
+        logger.warning("no node responds at %s; trying for another %.0f s", where, left_s)
 
     def _first_healthy(self, shift: int, step: int) -> Node:
         """Returns the first node from `_next + shift` on that is not cooling down, and moves `_next` `step` past it.

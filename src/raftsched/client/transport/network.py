@@ -7,6 +7,7 @@ from typing import Any
 from google.rpc import code_pb2
 
 from raftsched.client.errors import DeadlineExceeded, RaftschedError, Unavailable
+from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.stubs import Response
 
 # A page of jobs with payloads can exceed gRPC's default limit of 4 MiB.
@@ -56,8 +57,17 @@ def was_never_sent(error: RaftschedError) -> bool:
     return error.reason == Unavailable.default_reason and error.message.startswith(_NEVER_SENT)
 
 
-def unreachable_error(addresses: Sequence[str], cause: RaftschedError) -> Unavailable:
-    """Returns the error for a call that could not connect to any node. `metadata["cause"]` holds gRPC's message."""
+def unreachable_error(addresses: Sequence[str], cause: RaftschedError, credentials: object = None) -> Unavailable:
+    """Returns the error for a call that could not connect to any node. `metadata["cause"]` holds gRPC's message.
+
+    If the caller's own certificate is unusable, `metadata["certificate"]` says why.
+    """
+    if problem := certificate_problem(credentials, cause.message):
+        return Unavailable(
+            f"cannot connect to {', '.join(addresses)}: {problem} ({cause.message})",
+            metadata={"cause": cause.message, "certificate": problem},
+            code=cause.status_code,
+        )
     return Unavailable(
         f"no node responds at {', '.join(addresses)}: {NO_NODE_ADVICE} ({cause.message})",
         metadata={"cause": cause.message},

@@ -5,14 +5,17 @@ This module does not import the gRPC library until a channel needs the credentia
 
 import logging
 import os
+import re
 import ssl
 import time
 from importlib.resources import files
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from raftsched import masking
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import stand_in
+from raftsched.pki import handshake, pem
 
 if TYPE_CHECKING:
     import grpc
@@ -23,6 +26,8 @@ RELOAD_INTERVAL_S = 1.0
 # The three files, by their names as parameters of TlsFiles, as fields of errors and in RAFTSCHED_TLS_*.
 _CA = "authority"
 _PARTS = (_CA, "certificate", "key")
+# How gRPC and `ssl` report a node that ends the connection during or right after the handshake.
+_HUNG_UP = re.compile(r"closed|reset|broken pipe|alert|end of tcp", re.IGNORECASE)
 
 
 F = TypeVar("F", bound="PemFiles")
@@ -30,6 +35,15 @@ F = TypeVar("F", bound="PemFiles")
 
 class Plaintext:
     """The absence of TLS."""
+
+
+class _Loaded(NamedTuple):
+    """The contents of the files by part, and what was built from them. `pair` is None without a client certificate."""
+
+    contents: dict[str, bytes]
+    bundle: pem.Bundle
+    pair: pem.KeyPair | None
+    context: ssl.SSLContext
 
 
 class PemFiles:
@@ -45,14 +59,14 @@ class PemFiles:
             raise InvalidField("and key belong together; give both or neither", field="certificate")
         given = zip(_PARTS, (authority, certificate, key), strict=True)  # released name
         self._paths = {part: Path(path).absolute() for part, path in given if path is not None}
-        # The last valid content of the files, from which `_context` was built.
-        self._contents: dict[str, bytes] = {}
+        # The files in use. A reload replaces the whole value, so that other threads never see a mixture. The first
+        # files may have an expired certificate, since they work with nodes that ask for none.
+        self._loaded = self._load(self._read())
         # gRPC's credentials and the content from which they were built, once a channel has needed them.
-        self._for_grpc: tuple[grpc.ChannelCredentials, dict[str, bytes]] | None = None
+        self._for_grpc: tuple[grpc.ChannelCredentials, _Loaded] | None = None
         # The last reload error, so that each error is logged once; empty after a successful reload.
         self._problem = ""
         self._reload_at_s = time.monotonic() + RELOAD_INTERVAL_S
-        self._load()
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickles only the paths. The other process reads the files itself."""
@@ -63,10 +77,10 @@ class PemFiles:
         import grpc
 
         self.context()
-        contents, built = self._contents, self._for_grpc
-        if built is None or built[1] is not contents:
-            own = contents.get("key"), contents.get("certificate")
-            built = self._for_grpc = grpc.ssl_channel_credentials(contents[_CA], *own), contents
+        loaded, built = self._loaded, self._for_grpc
+        if built is None or built[1] is not loaded:
+            own = (loaded.pair.key, loaded.pair.chain) if loaded.pair else (None, None)
+            built = self._for_grpc = grpc.ssl_channel_credentials(loaded.bundle.pem, *own), loaded
         return built[0]
 
     def context(self) -> ssl.SSLContext:
@@ -74,12 +88,19 @@ class PemFiles:
         if (now_s := time.monotonic()) >= self._reload_at_s:
             self._reload_at_s = now_s + RELOAD_INTERVAL_S
             self.reload()
-        return self._context
+        return self._loaded.context
 
     def reload(self) -> None:
-        """Rereads the files now. Without this call, `current` rereads them at most once a second."""
+        """Rereads the files now. Without this call, `current` rereads them at most once a second.
+
+        A certificate that works in a handshake is not replaced by one that fails. Refused files are tried again.
+        """
         try:
-            self._load()
+            if (contents := self._read()) != self._loaded.contents:
+                loaded = self._load(contents)
+                if (problem := _leaf_problem(loaded.pair)) and not _leaf_problem(self._loaded.pair):
+                    raise InvalidField(problem, field="certificate")
+                self._loaded = loaded
         except InvalidField as error:
             if error.message != self._problem:
                 logger.warning("the earlier TLS files stay in use: %s", error.message)
@@ -87,42 +108,74 @@ class PemFiles:
         else:
             self._problem = ""
 
-    def _load(self) -> None:
-        while (contents := self._read()) != self._contents:
-            context = self._checked_context()
-            # The context reads the files again, so make sure that they were not rotated in between.
-            if self._read() == contents:
-                self._context = context
-                self._contents = contents
-
     def _read(self) -> dict[str, bytes]:
         contents = {}
         for part, path in self._paths.items():
             try:
                 contents[part] = path.read_bytes()
             except OSError as error:
-                raise InvalidField(f"{path}: {error.strerror}", field=part) from None
+                raise InvalidField(masking.mask(f"{path}: {error.strerror}"), field=part) from None
         return contents
 
-    def _checked_context(self) -> ssl.SSLContext:
+    def _load(self, contents: dict[str, bytes]) -> _Loaded:
         """Raises InvalidField for invalid files. gRPC would report them only as an unreachable node."""
-        context = _new_context()
-        ca, certificate, key = map(self._paths.get, _PARTS)
+        paths, context, pair = self._paths, _new_context(), None
         try:
-            context.load_verify_locations(ca)
-        except OSError:
-            raise InvalidField(f"{ca} is not a CA certificate", field=_CA) from None
-        if certificate is not None:
+            bundle = pem.parse_bundle(paths[_CA], contents[_CA])
+            pem.trust(context, bundle.pem)
+        except OSError as error:
+            raise InvalidField(str(error), field=_CA) from None
+        if "key" in paths:
             try:
-                context.load_cert_chain(certificate, key, password="")
-            except OSError:
-                problem = f"{certificate} and {key} are not a certificate and its unencrypted key"
-                raise InvalidField(problem, field="certificate") from None
-        return context
+                pair = pem.parse_key_pair(paths["certificate"], paths["key"], contents["certificate"], contents["key"])
+                pem.present(context, pair.chain, pair.key)
+            except OSError as error:
+                raise InvalidField(str(error), field="certificate") from None
+        return _Loaded(contents, bundle, pair, context)
+
+
+def certificate_problem(credentials: object, cause: str) -> str:
+    """Returns why nodes would refuse the caller's own certificate, or "". `cause` is the error of a failed connection.
+
+    A node that refuses a certificate only closes the connection, so the caller has to find the reason itself.
+    """
+    if isinstance(credentials, PemFiles):
+        pair, bundle = credentials._loaded.pair, credentials._loaded.bundle
+    else:
+        pair, bundle = _pair_of_grpc(credentials), None
+    problem = _leaf_problem(pair)
+    # The nodes may trust other CAs than the caller does, so the issuer is suspected only if a node has hung up.
+    if pair and bundle and not problem and _HUNG_UP.search(cause):
+        try:
+            handshake.check_issuer(pair, bundle, as_client=True)
+        except OSError as error:
+            problem = str(error)
+    return problem and f"your certificate {problem}"
+
+
+def _leaf_problem(pair: pem.KeyPair | None) -> str:
+    try:
+        if pair is not None:
+            handshake.check_leaf(pair, as_client=True)
+    except OSError as error:
+        return str(error)
+    return ""
+
+
+def _pair_of_grpc(credentials: object) -> pem.KeyPair | None:
+    """Returns the client certificate in the result of `grpc.ssl_channel_credentials`, if it can be read."""
+    name = Path("in grpc.ssl_channel_credentials")
+    try:
+        inner: Any = credentials._credentials  # type: ignore[attr-defined]
+        return pem.parse_key_pair(name, name, inner._certificate_chain, inner._private_key)
+    except (AttributeError, OSError):
+        return None
 
 
 def _new_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Like gRPC, accept a chain that ends at a trusted intermediate CA.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_alpn_protocols(["h2"])
     return context
 
@@ -144,10 +197,7 @@ def context_of_grpc(credentials: "grpc.ChannelCredentials") -> ssl.SSLContext | 
             context.load_default_certs()
             context.load_verify_locations(str(files("grpc") / "_cython" / "_credentials" / "roots.pem"))
         if key or chain:
-            # Python loads a key only from a file. This one exists only in memory.
-            with open(os.memfd_create("raftsched-tls"), "wb", buffering=0) as file:
-                file.write(key + b"\n" + chain)
-                context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
+            pem.present(context, chain, key)
     except (AttributeError, TypeError, OSError):
         return None
     return context

@@ -20,6 +20,7 @@ from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedErr
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import translate_proxy_error, unreachable_error, was_never_sent
+from raftsched.client.transport.stubs import Metadata
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import StreamCredit
 from raftsched.client.worker.session import Session
@@ -213,8 +214,9 @@ class NodeStream:
 
     async def _serve_and_log(self, channel: grpc.aio.Channel) -> None:
         fields: dict[str, object] = {"node_address": self.address}
+        token = self._token.metadata()
         try:
-            await self._serve(channel)
+            await self._serve(channel, token)
             logger.info("the node at %s ended the stream", self.address, extra=fields)
         except SessionOver as over:
             logger.warning("%s says that the session is over: %s", self.address, over, extra=fields)
@@ -222,8 +224,11 @@ class NodeStream:
             self._log_outage("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
             error = translate_proxy_error(from_rpc(failure))
+            if self._token.has_replacement(token, error):
+                logger.info("reconnecting to %s with the new token", self.address, extra=fields)
+                return
             if was_never_sent(error):
-                error = unreachable_error([self.address], error)
+                error = unreachable_error([self.address], error, self._credentials)
             self._log_outage("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
             # A rejected token is fatal only if this stream was never accepted and the worker has no session, as at
             # startup. Otherwise the stream keeps retrying, because the token file may be replaced.
@@ -245,12 +250,12 @@ class NodeStream:
         logger.log(logging.DEBUG if self._outage_logged else logging.WARNING, message, *arguments, extra=extra)
         self._outage_logged = True
 
-    async def _serve(self, channel: grpc.aio.Channel) -> None:
+    async def _serve(self, channel: grpc.aio.Channel, token: Metadata) -> None:
         self._was_welcomed = False
         connect = channel.stream_stream(
             _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
-        call: _Call = connect(None, metadata=(*caller_metadata(None), *self._token.metadata()))
+        call: _Call = connect(None, metadata=(*caller_metadata(None), *token))
         writer: asyncio.Task[None] | None = None
         try:
             # Connect before taking the `opening` lock, so that an unreachable node does not block the other streams.

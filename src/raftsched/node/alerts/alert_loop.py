@@ -43,6 +43,7 @@ class AlertLoop:
     ) -> None:
         self._settings = config.alerts
         self._certificates = lambda: credential_status().expiries
+        self._credential_problems = lambda: credential_status().problems
         self._machine = machine
         self._submit = submit
         self._clock = clock
@@ -50,7 +51,7 @@ class AlertLoop:
         self._refusal = refusal
         self._step_at_s = self._alarms_at_s = 0.0
         self._is_busy = self._is_reporting = False
-        self._alarms = AlarmWatch(machine, self._settings, self._certificates)
+        self._alarms = AlarmWatch(machine, self._settings, self._certificates, self._credential_problems)
         self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
         # The term for which the alarm watch was created. `_jobs_basis` is what the other two watches were created for:
         # the term, the alert rules, and the progress of any clock rewind. A watch is replaced when its values change.
@@ -93,7 +94,8 @@ class AlertLoop:
     def _renew_watches(self, term: int) -> None:
         machine = self._machine
         if term != self._alarms_term:
-            self._alarms_term, self._alarms = term, AlarmWatch(machine, self._settings, self._certificates)
+            self._alarms_term = term
+            self._alarms = AlarmWatch(machine, self._settings, self._certificates, self._credential_problems)
         basis = (term, machine.alerts, machine.alerts.timed_rules_version, machine.rewind.epoch, machine.rewind.phase)
         if basis != self._jobs_basis:
             self._jobs_basis, self._jobs, self._summaries = basis, JobWatch(machine), SummaryWatch(machine)

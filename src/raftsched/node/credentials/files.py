@@ -9,29 +9,14 @@ from pathlib import Path
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import NONE, read_secrets
 from raftsched.node.credentials.expiry import CertificateExpiry, ca_expiry, chain_expiry, read_certificates
+from raftsched.node.credentials.loaded import HttpTls, NodeTls
+from raftsched.node.credentials.rehearsal import Check, Rehearsed, https_checks, node_checks
 from raftsched.node.credentials.watched import Watched
 from raftsched.node.http_settings import OFF, HttpSettings
-from raftsched.raft.peer_auth import NO_AUTH, PeerAuth, certificate_auth, load_key_pair, secret_auth
+from raftsched.pki.pem import UnusableFile, parse_bundle, parse_key_pair, present
+from raftsched.raft.peer_auth import NO_AUTH, PeerAuth, certificate_auth, secret_auth
 
 logger = logging.getLogger(__name__)
-
-
-@dataclass(frozen=True, slots=True)
-class NodeTls:
-    """The contents of the `[tls]` files, after they were validated together."""
-
-    files: TlsFiles
-    certificate: bytes
-    key: bytes = field(repr=False)
-    ca_bundle: bytes
-    auth: PeerAuth
-    expiries: tuple[CertificateExpiry, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class HttpTls:
-    context: ssl.SSLContext
-    expiries: tuple[CertificateExpiry, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +25,11 @@ class CredentialStatus:
 
     expiries: tuple[CertificateExpiry, ...] = ()
     warnings: tuple[str, ...] = ()
+    # Whether the node has a cluster secret, and whether it admits only nodes that have one.
+    has_secret: bool = field(default=False, kw_only=True)
+    requires_secret: bool = field(default=False, kw_only=True)
+    # The files that the node has refused, and those that it uses although they fail. `warnings` has them too.
+    problems: tuple[UnusableFile, ...] = ()
 
 
 class Credentials:
@@ -49,21 +39,36 @@ class Credentials:
     """
 
     def __init__(self, config: NodeConfig) -> None:
-        """Loads the files. Raises OSError, which names the unusable file."""
+        """Loads and rehearses the files, which blocks. Raises OSError, which names a file that cannot be loaded."""
+        self._config = config
         self._node_id = config.node_id
         self.tls = watch_tls(config.tls) if config.tls else None
         self.https = watch_https(config.http)
         path = config.cluster_secret_file
         self._secrets = Watched([path], partial(_secret_auth_methods, path)) if path else None
         self._watched = [one for one in (self.tls, self.https, self._secrets) if one is not None]
+        self._rehearsed: list[Rehearsed[NodeTls] | Rehearsed[HttpTls]] = []
+        if self.tls:
+            self._rehearsed.append(Rehearsed(self.tls, self._node_checks))
+        if self.https:
+            self._rehearsed.append(Rehearsed(self.https, self._https_checks))
 
     @property
     def has_files(self) -> bool:
         return bool(self._watched)
 
     def refresh(self) -> None:
-        for one in self._watched:
+        """Adopts the changed files that pass their rehearsal, and tries refused files again. It blocks."""
+        if self._secrets:
+            self._secrets.refresh()
+        for one in self._rehearsed:
             one.refresh()
+
+    def _node_checks(self, in_use: NodeTls) -> list[Check[NodeTls]]:
+        return node_checks(self._config, in_use, serves_peers=in_use.auth in self.peer_auth_methods())
+
+    def _https_checks(self, in_use: HttpTls) -> list[Check[HttpTls]]:
+        return https_checks(self._config, in_use, self.tls.value.bundle if self.tls else None)
 
     def peer_auth_methods(self) -> tuple[PeerAuth, ...]:
         """Returns the methods with which this node authenticates peers, in the order in which it tries them.
@@ -77,11 +82,21 @@ class Credentials:
 
     def status(self) -> CredentialStatus:
         node = f"node {self._node_id}"
-        warnings = [f"{node} keeps its earlier files in use: {one.problem}" for one in self._watched if one.problem]
+        refused = [problem for one in self._watched if (problem := one.problem)]
+        flaws = [flaw for one in self._rehearsed if (flaw := one.flaw)]
+        warnings = [f"{node} keeps its earlier files in use: {problem}" for problem in refused]
+        warnings += [f"{node} uses TLS files that do not work: {flaw}" for flaw in flaws]
         if self._secrets and NO_AUTH in self._secrets.value:
             warnings.append(f"{node} still admits nodes without the cluster secret: see docs/operating/tls.md")
         expiries = (expiry for one in (self.tls, self.https) if one for expiry in one.value.expiries)
-        return CredentialStatus(tuple(expiries), tuple(warnings))
+        secrets = self._secrets.value if self._secrets else (NO_AUTH,)
+        return CredentialStatus(
+            tuple(expiries),
+            tuple(warnings),
+            problems=(*refused, *flaws),
+            has_secret=any(auth != NO_AUTH for auth in secrets),
+            requires_secret=NO_AUTH not in secrets,
+        )
 
 
 def watch_tls(files: TlsFiles) -> Watched[NodeTls]:
@@ -90,15 +105,10 @@ def watch_tls(files: TlsFiles) -> Watched[NodeTls]:
     logger.info("using TLS", extra={"certificate": str(files.certificate), "authority": str(ca_path)})
 
     def make(certificate: bytes, key: bytes, ca_bundle: bytes) -> NodeTls:
-        _server_context(files.certificate, files.key, certificate, key)
-        try:
-            auth = certificate_auth(certificate, key, ca_bundle)
-        except ssl.SSLError as error:
-            what = f"{ca_path} is not a CA certificate"
-            raise OSError(f"{what}: {error.reason or error}") from error
-        chain, bundle = read_certificates(files.certificate, certificate), read_certificates(ca_path, ca_bundle)
-        expiries = chain_expiry("node", files.certificate, chain) + ca_expiry(ca_path, bundle, chain)
-        return NodeTls(files, certificate, key, ca_bundle, auth, expiries)
+        pair, bundle = parse_key_pair(files.certificate, files.key, certificate, key), parse_bundle(ca_path, ca_bundle)
+        chain, cas = read_certificates(files.certificate, pair.chain), read_certificates(ca_path, bundle.pem)
+        expiries = chain_expiry("node", files.certificate, chain) + ca_expiry(ca_path, cas, chain)
+        return NodeTls(files, pair, bundle, certificate_auth(pair.chain, pair.key, bundle.pem), expiries)
 
     return Watched([files.certificate, files.key, ca_path], make)
 
@@ -110,24 +120,15 @@ def watch_https(settings: HttpSettings) -> Watched[HttpTls] | None:
         return None
 
     def make(certificate: bytes, key: bytes) -> HttpTls:
-        context = _server_context(path, key_path, certificate, key)
-        return HttpTls(context, chain_expiry("http", path, read_certificates(path, certificate)))
+        pair, context = parse_key_pair(path, key_path, certificate, key), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        present(context, pair.chain, pair.key)
+        return HttpTls(pair, context, chain_expiry("http", path, read_certificates(path, pair.chain)))
 
     return Watched([path, key_path], make)
-
-
-def _server_context(path: Path, key_path: Path, certificate: bytes, key: bytes) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    try:
-        load_key_pair(context, certificate, key)
-    except ssl.SSLError as error:
-        what = f"{path} and {key_path} are not a certificate and its unencrypted key"
-        raise OSError(f"{what}: {error.reason or error}") from error
-    return context
 
 
 def _secret_auth_methods(path: Path, content: bytes) -> tuple[PeerAuth, ...]:
     try:
         return tuple(NO_AUTH if line == NONE else secret_auth(line) for line in read_secrets(content))
     except ValueError as error:
-        raise OSError(f"{path}: {error}") from None
+        raise UnusableFile(path, "format", f"{path}: {error}") from None

@@ -1,0 +1,141 @@
+"""Tests a certificate in TLS handshakes in memory, and explains a failure.
+
+Each `check_` function tests one property, and raises UnusableFile if the certificate lacks it.
+"""
+
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from typing import TYPE_CHECKING
+
+from raftsched.pki.pem import Bundle, KeyPair, UnusableFile, present, reason_of, trust
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+# OpenSSL's X509_V_ERR_ codes.
+_NOT_YET_VALID, _EXPIRED, _INVALID_PURPOSE = 9, 10, 26
+# A handshake takes two round trips, and one more if the server asks for another key share.
+_MAX_ROUND_TRIPS = 4
+
+
+def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None = None) -> ssl.SSLObject:
+    """Completes a handshake, and returns the server's end. Raises the ssl.SSLError of the end that refused."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server_end = server.wrap_bio(to_server, to_client, server_side=True)
+    unfinished = [client.wrap_bio(to_client, to_server, server_hostname=host), server_end]
+    for _ in range(_MAX_ROUND_TRIPS):
+        for end in list(unfinished):
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+                unfinished.remove(end)
+    if unfinished:
+        raise ssl.SSLError("the handshake did not finish")
+    return server_end
+
+
+def check_leaf(pair: KeyPair, *, as_client: bool = False) -> None:
+    """Checks that the leaf is valid now, for a server or else for a client, whoever issued it."""
+    try:
+        _verify(pair, pair.leaf, as_client=as_client)
+    except ssl.SSLError as error:
+        code, leaf = getattr(error, "verify_code", None), _parsed(pair)
+        if code == _EXPIRED and leaf:
+            cause, what = "expired", f"expired on {leaf.not_valid_after_utc:%Y-%m-%d at %H:%M} UTC"
+        elif code == _NOT_YET_VALID and leaf:
+            cause, what = "not_yet_valid", f"is not valid before {leaf.not_valid_before_utc:%Y-%m-%d at %H:%M} UTC"
+        elif code == _INVALID_PURPOSE:
+            cause, what = "usage", f"is not valid for {'client' if as_client else 'server'} authentication"
+        else:
+            cause, what = "handshake", f"fails in a TLS handshake: {reason_of(error)}"
+        raise UnusableFile(pair.path, cause, f"{pair.path} {what}") from None
+
+
+def check_issuer(pair: KeyPair, bundle: Bundle, *, as_client: bool = False) -> None:
+    """Checks that the chain leads to a CA in the bundle."""
+    try:
+        _verify(pair, bundle.pem, as_client=as_client)
+    except ssl.SSLError as error:
+        raise _no_chain(pair, f"a CA in {bundle.path}", error) from None
+
+
+def check_known_issuer(pair: KeyPair, bundle: Bundle | None) -> None:
+    """Checks that the chain leads to a CA that the system trusts, or to one in the bundle."""
+    try:
+        shake_hands(_presenting(pair), _public_client())
+    except ssl.SSLError as error:
+        if bundle is None:
+            raise _no_chain(pair, "a CA that this system trusts", error) from None
+        check_issuer(pair, bundle)
+
+
+def _no_chain(pair: KeyPair, ca: str, error: ssl.SSLError) -> UnusableFile:
+    why = "the CA or an intermediate certificate is missing, or is not valid for this use now"
+    return UnusableFile(pair.path, "issuer", f"{pair.path} has no valid chain to {ca} ({reason_of(error)}): {why}")
+
+
+def check_host(pair: KeyPair, hosts: Sequence[str]) -> None:
+    """Checks that a client accepts the certificate for at least one of the hosts."""
+    server, client = _presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trust(client, pair.leaf)
+    for host in hosts:
+        # ValueError is raised for a malformed host name, which no certificate can match.
+        with suppress(ssl.SSLError, ValueError):
+            shake_hands(server, client, host.removesuffix(".").replace("*", "any"))
+            return
+    named = ", ".join(hosts_of(pair)) or "no host"
+    raise UnusableFile(pair.path, "host", f"{pair.path} is not valid for {' or '.join(hosts)}; it names {named}")
+
+
+def hosts_of(pair: KeyPair) -> list[str]:
+    """Returns the hosts among the leaf's subject alternative names, or else its common name."""
+    from cryptography import x509
+
+    if (leaf := _parsed(pair)) is None:
+        return []
+    try:
+        extensions = [one.value for one in leaf.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
+        hosts = [name for names in extensions for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
+        common_names = leaf.subject.get_attributes_for_oid(x509.OID_COMMON_NAME)
+    except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
+        # OpenSSL accepts more than this parser.
+        return []
+    return [str(name.value) for name in hosts] or [str(name.value) for name in common_names]
+
+
+def _verify(pair: KeyPair, trusted: bytes, *, as_client: bool = False) -> None:
+    """Presents the pair to an end that trusts the PEM certificates, and checks no host. Raises ssl.SSLError."""
+    server, client = _presenting(pair), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    if as_client:
+        present(client, pair.chain, pair.key)
+        client.verify_mode, server.verify_mode = ssl.CERT_NONE, ssl.CERT_REQUIRED
+    trust(server if as_client else client, trusted)
+    shake_hands(server, client)
+
+
+def _presenting(pair: KeyPair) -> ssl.SSLContext:
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.num_tickets = 0
+    present(server, pair.chain, pair.key)
+    return server
+
+
+@cache
+def _public_client() -> ssl.SSLContext:
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.load_default_certs()
+    return client
+
+
+def _parsed(pair: KeyPair) -> "x509.Certificate | None":
+    """Returns None for a leaf that only OpenSSL's more lenient parser accepts."""
+    # The import is lazy, because a client needs it only to explain a failure.
+    from cryptography import x509
+
+    try:
+        return x509.load_pem_x509_certificate(pair.leaf)
+    except (ValueError, x509.InvalidVersion):
+        return None
