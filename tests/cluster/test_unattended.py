@@ -16,7 +16,12 @@ def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_p
         cluster.start()
         addresses = cluster.addresses.values()
         text = command("cluster", "status", nodes=addresses).output
-        warnings = command("--json", "cluster", "status", nodes=addresses).document["cluster"]["warnings"]
+        report = command("--json", "cluster", "status", nodes=addresses).document["cluster"]
+        warnings, of_cluster = report["warnings"][: len(addresses)], report["warnings"][len(addresses) :]
+        gaps = [gap for gap in report["protection"]["gaps"] if gap["warning"]]
+        assert [gap["kind"] for gap in gaps][:3] == ["PEER_PORT", "ROLES", "ENCRYPTION"]
+        for gap, warning in zip(gaps, of_cluster, strict=True):
+            assert gap["command"] in warning
         for (number, address), warning in zip(cluster.addresses.items(), warnings, strict=True):
             assert f"node {number} listens on {address} without TLS" in warning
             assert warning in text

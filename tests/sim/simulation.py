@@ -104,6 +104,8 @@ class Settings:
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
     has_namespaces: bool = False
+    # Whether a worker that gets such a token only reconnects, and keeps its session, instead of restarting.
+    keeps_sessions: bool = False
     # The range of seconds between two linearizable reads on each node. With None, only clients read.
     read_pause_s: tuple[float, float] | None = None
 
@@ -288,7 +290,8 @@ class Simulation:
             self._on_call.start()
             self._access_admin.start()
         if self.settings.has_namespaces:
-            NamespaceAdmin(self.nodes, self.timeline, self._rng("teams")).start(self.workers, self.settings.fault_s / 2)
+            admin = NamespaceAdmin(self.nodes, self.timeline, self._rng("teams"), self.settings.keeps_sessions)
+            admin.start(self.workers, self.settings.fault_s / 2)
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)

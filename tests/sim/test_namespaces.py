@@ -38,6 +38,16 @@ def test_a_lease_of_another_namespace_is_noticed() -> None:
         simulate(1, settings=SETTINGS)
 
 
+@pytest.mark.soak
+def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
+    settings = replace(SETTINGS, plan=FaultPlan(), keeps_sessions=True)
+    restrict = WorkerGroups.restrict_joined
+    with mock.patch.object(WorkerGroups, "restrict_joined", autospec=True, side_effect=restrict) as restricted:
+        for seed in range(1, 4):
+            simulate(seed, settings=settings)
+    assert restricted.called
+
+
 def test_lone_jobs_get_a_head_start() -> None:
     with mock.patch.object(HeadStart, "_on_fired", autospec=True, side_effect=HeadStart._on_fired) as fired:
         simulate(1, settings=replace(SETTINGS, favoured=("_create_due",)))

@@ -146,7 +146,7 @@ const (
 	ProtectionGapKind_PROTECTION_GAP_KIND_UNKNOWN_NODE ProtectionGapKind = 1
 	// A peer port admits anyone.
 	ProtectionGapKind_PROTECTION_GAP_KIND_PEER_PORT ProtectionGapKind = 2
-	// A client port or an HTTP port admits anyone.
+	// A client port or an HTTP port admits anyone, or only some nodes enforce roles.
 	ProtectionGapKind_PROTECTION_GAP_KIND_ROLES ProtectionGapKind = 3
 	// A client port or an HTTP port that other machines can reach is not encrypted.
 	ProtectionGapKind_PROTECTION_GAP_KIND_ENCRYPTION ProtectionGapKind = 4

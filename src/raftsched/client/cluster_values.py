@@ -3,6 +3,7 @@
 from datetime import datetime, timedelta
 from enum import StrEnum
 
+from raftsched.client.access import AccessMode
 from raftsched.client.messages.frozen import frozen
 
 
@@ -109,6 +110,84 @@ class Kept:
     sessions: int
 
 
+class PortCallers(StrEnum):
+    """What a caller needs in order to use a port."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    ANYONE = "ANYONE"
+    ROLE = "ROLE"  # A role, which a token, a certificate or a person may have.
+    CERTIFICATE = "CERTIFICATE"  # A certificate from the node's CA.
+    CERTIFICATE_AND_ROLE = "CERTIFICATE_AND_ROLE"
+    CLUSTER_SECRET = "CLUSTER_SECRET"
+
+
+@frozen(kw_only=True)
+class Port:
+    """The protection of one port. `loopback` means that other machines cannot reach it."""
+
+    encrypted: bool
+    callers: PortCallers
+    loopback: bool
+
+
+@frozen(kw_only=True)
+class NodePorts:
+    """A member's ports. All are None if the member is not connected, or runs a release before 0.4.0."""
+
+    node: int
+    client: Port | None
+    peer: Port | None
+    # Also None if the member has no HTTP port.
+    http: Port | None
+    # Whether the member has a cluster secret, even if it still admits nodes without one.
+    has_cluster_secret: bool
+
+
+class ProtectionState(StrEnum):
+    """Whether a cluster is protected."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    PROTECTED = "PROTECTED"  # Every port authenticates its callers, and is encrypted or listens only on loopback.
+    UNPROTECTED = "UNPROTECTED"
+    UNKNOWN = "UNKNOWN"  # The known ports are protected, but those of some member are unknown.
+
+
+class ProtectionGapKind(StrEnum):
+    """The subject of a gap in a cluster's protection."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    UNKNOWN_NODE = "UNKNOWN_NODE"  # The ports of a member are unknown.
+    PEER_PORT = "PEER_PORT"  # A peer port admits anyone.
+    ROLES = "ROLES"  # A client port or an HTTP port admits anyone, or only some nodes enforce roles.
+    ENCRYPTION = "ENCRYPTION"  # A client port or an HTTP port that other machines can reach is not encrypted.
+    DIFFERENCE = "DIFFERENCE"  # The members protect a port in different ways.
+
+
+@frozen(kw_only=True)
+class ProtectionGap:
+    """A gap in the protection of some nodes, with the next step and the command line that work towards closing it."""
+
+    kind: ProtectionGapKind
+    # False for unknown nodes, and for the gaps of a cluster that is open to every caller on loopback only.
+    warning: bool
+    summary: str
+    next_step: str
+    command: str
+    nodes: tuple[int, ...]
+
+
+@frozen(kw_only=True)
+class Protection:
+    """Who may call the ports of all members. `gaps` are in the order in which a running cluster should close them."""
+
+    state: ProtectionState
+    summary: str
+    # The replicated access mode. A node's own settings may enforce roles in spite of it.
+    access_mode: AccessMode
+    nodes: tuple[NodePorts, ...]
+    gaps: tuple[ProtectionGap, ...]
+
+
 @frozen(kw_only=True)
 class ClusterStatus:
     """One node's view of the cluster."""
@@ -151,8 +230,11 @@ class ClusterStatus:
     # The time to which the replicated clock was last set back. `clock_set_back_by` is the size of that step.
     clock_set_back_time: datetime | None = None
     clock_set_back_by: timedelta | None = None
-    # One sentence for each risk on this node that is not an alarm, such as listening without TLS.
+    # One sentence for each risk on this node that is not an alarm, such as listening without TLS. The gaps in
+    # `protection` that are warnings follow.
     warnings: tuple[str, ...] = ()
     # The members that must still contact this node before it counts towards the quorum. Only a node that has started on
     # an empty disk waits in this way.
     waits_for: tuple[int, ...] = ()
+    # None if the node runs a release before 0.4.0, or enforces roles and the caller is not an admin of all namespaces.
+    protection: Protection | None = None

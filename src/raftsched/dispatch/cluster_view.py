@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raftsched.model import levels
+from raftsched.v1.cluster_pb2 import NodePorts
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,8 @@ class PeerView:
     health: int = 0
     # Whether the peer has sent no report for several seconds.
     is_silent: bool = False
+    # The ports in the peer's latest report, or None if the report has none. The message is shared: do not change it.
+    ports: NodePorts | None = field(default=None, hash=False)
 
 
 @dataclass(frozen=True, slots=True)

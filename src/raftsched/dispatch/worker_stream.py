@@ -26,7 +26,7 @@ from raftsched.dispatch.worker_messages import (
     started_command,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import grants
+from raftsched.model import grants, levels
 from raftsched.model.errors import Code, ProtocolViolation, RaftschedError, TooManyRequests, WrongCluster
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
@@ -174,10 +174,13 @@ class WorkerStream:
         """Ends the stream after the queued messages."""
         self.send_queue.put_nowait(None)
 
-    async def hello(self, message: worker_pb2.WorkerMessage, grant: Grant | None = None) -> bool:
+    async def hello(
+        self, message: worker_pb2.WorkerMessage, grant: Grant | None = None, *, may_adopt: bool = False
+    ) -> bool:
         """Handles the first message, which opens or joins a session.
 
-        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it.
+        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it. With
+        `may_adopt`, a session without a namespace is first restricted to that of `grant`, and keeps its leases.
         """
         self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
@@ -187,7 +190,10 @@ class WorkerStream:
         if hello.cluster_id not in ("", self._settings.cluster_id):
             raise WrongCluster(field="hello.cluster_id", this_cluster=self._settings.cluster_id)
         if hello.session:
-            if not await self._core.session_exists(hello.session) or not self._may_join(hello.session, hello.queues):
+            exists = await self._core.session_exists(hello.session)
+            if exists and may_adopt:
+                await self._adopt(hello.session, hello.queues)
+            if not exists or not self._may_join(hello.session, hello.queues):
                 lost = worker_pb2.SessionLost(reason="the session is unknown or has expired")
                 self.send(worker_pb2.ServerMessage(session_lost=lost))
                 self.end()
@@ -224,12 +230,23 @@ class WorkerStream:
         """
         if (grant := self._grant) is None:
             return True
-        machine = self._core.machine
-        if (row := machine.sessions.get(session)) is None:
-            return False
-        has_namespace = grant.namespace in ("", machine.handlers_of(session).namespace)
+        has_namespace = grant.namespace in ("", self._core.machine.handlers_of(session).namespace)
+        return has_namespace and self._covers_queues(grant, session, queues)
+
+    def _covers_queues(self, grant: Grant, session: int, queues: Sequence[str]) -> bool:
+        row = self._core.machine.sessions.get(session)
         # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
-        return has_namespace and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
+        return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
+
+    async def _adopt(self, session: int, queues: Sequence[str]) -> None:
+        """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
+        if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.LEVEL_4:
+            return
+        if self._core.machine.handlers_of(session).namespace or not self._covers_queues(grant, session, queues):
+            return
+        restrict = command_pb2.RestrictSession(session=session, namespace=grant.namespace)
+        if isinstance(result := await self._core.submit(command_pb2.Command(restrict_session=restrict)), Rejected):
+            raise result.error
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
         open_session = command_pb2.OpenSession(

@@ -5,7 +5,7 @@ the one thread that runs Raft and writes the state.
 
 * Settings: `config`, `http_settings`, `auth_settings`, `credentials/`.
 * The data directory: `identity`, `repair`, `restore`.
-* Health: `readiness`, `status_warnings`, `vitals`, `alerts/`. Reports between nodes: `reports`.
+* Health: `readiness`, `status_warnings`, `own_ports`, `vitals`, `alerts/`. Reports between nodes: `reports`.
 * Corruption: `divergence`, `verification`, `corruption_note`.
 * Clocks: `cluster_clock` checks this machine's clock, and `clock_rewind` sets the replicated clock back.
 * Rolling upgrades: `upgrade`.

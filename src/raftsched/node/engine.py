@@ -29,6 +29,7 @@ from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.environment import EngineEnvironment
+from raftsched.node.own_ports import own_ports
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import LivePeers, PeerNotes, ReportSchedule
 from raftsched.node.status_warnings import warnings_of
@@ -397,6 +398,7 @@ class Engine:
             http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
             health=self.health if self.machine.level >= LEVEL_2 else 0,
             low_space_bytes=self.disk_watch.low_space_bytes,
+            ports=own_ports(self._config, self.credential_status()),
         ).SerializeToString()
 
     def _update_may_lead(self) -> None:
@@ -473,7 +475,7 @@ class Engine:
             first_log_index=replica.first_log_index,
             digest=machine.digest.hex(),
             now_ms=machine.now_ms,
-            peers=self._notes.views(replica, self.clock.monotonic()),
+            peers=self._notes.views(replica, own_ports(self._config, self.credential_status()), self.clock.monotonic()),
             health=self.health,
             cluster_id=self._config.cluster_id,
             version=VERSION,

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftsched.dispatch.cluster_view import PeerView
 from raftsched.internal.v1 import report_pb2
 from raftsched.raft.replica import Replica
+from raftsched.v1.cluster_pb2 import NodePorts
 
 # The leader uses the reports to decide which nodes dispatch work, so those to and from the leader are frequent.
 # Followers only compare digests and clocks, which is not urgent.
@@ -138,6 +139,7 @@ class _Note(NamedTuple):
     reported_s: float
     http_url: str = ""
     health: int = 0
+    ports: NodePorts | None = None
 
 
 class PeerNotes:
@@ -153,9 +155,10 @@ class PeerNotes:
         self._never_reported = _Note(now_s)
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
-        self._notes[node_id] = _Note(now_s, report.http_url, report.health)
+        ports = report.ports if report.HasField("ports") else None
+        self._notes[node_id] = _Note(now_s, report.http_url, report.health, ports)
 
-    def views(self, replica: Replica, now_s: float) -> tuple[PeerView, ...]:
+    def views(self, replica: Replica, own_ports: NodePorts, now_s: float) -> tuple[PeerView, ...]:
         """Returns the status of every member, including this node."""
         connected = replica.connected_ids
         matches = replica.match_indexes if replica.is_leader else {}
@@ -169,6 +172,7 @@ class PeerNotes:
                 http_url=note.http_url,
                 health=note.health,
                 is_silent=now_s - note.reported_s > SILENT_AFTER_S,
+                ports=own_ports if node_id == self._node_id else note.ports,
             )
             for node_id, member in replica.membership.members.items()
             for note in [self._notes.get(node_id, self._never_reported)]

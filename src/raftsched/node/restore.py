@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import lmdb
 
@@ -21,6 +22,7 @@ from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
+from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
 
 # The new cluster's log indexes must exceed all of the old cluster's: clients still pass the last index that they saw,
 # and fencing tokens derive from the index. The old cluster may be far beyond the backup, or may itself have been
@@ -37,8 +39,15 @@ _INDEX_LEAP = 1 << 32
 Read = Callable[[Callable[[bytes], object]], BackupHeader]
 
 
-def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> BackupHeader:
-    """Restores `backup` into `data_dir` for the node `owner`, and returns the backup's header.
+class Restored(NamedTuple):
+    """The backup's header, and the raftsched.v1.AccessMode with which the new cluster starts."""
+
+    header: BackupHeader
+    access_mode: int
+
+
+def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> Restored:
+    """Restores `backup` into `data_dir` for the node `owner`.
 
     The directory must have neither a state nor a log. `read`, if given, replaces `read_backup` for a backup that is not
     a file. Raises StoreCorrupt for a bad backup, or OSError. After a failure, the directory is unchanged. After an
@@ -57,7 +66,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
             file.flush()
             os.fsync(file.fileno())
         try:
-            _prepare_state(staged, header, backup)
+            access_mode = _prepare_state(staged, header, backup)
         except lmdb.Error as error:
             raise unusable(staged, error) from error
         sync_directory(staged)
@@ -72,7 +81,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
                 (data_dir / "state").rename(staged)
             _clear(data_dir)
         raise
-    return header
+    return Restored(header, access_mode)
 
 
 def _new_index(old: int) -> int:
@@ -88,8 +97,11 @@ def _clear(data_dir: Path) -> None:
     shutil.rmtree(data_dir / RESTORING)
 
 
-def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> None:
-    """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index."""
+def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> int:
+    """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index.
+
+    Returns the state's access mode.
+    """
     data = directory / "data.mdb"
     check_structure(data, max_bytes=None)
     store = Store(directory)
@@ -107,6 +119,7 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> None:
             # events that the backup lacks, so the feed is made to start at the new index, which invalidates all old
             # positions.
             store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
+        access_mode = int.from_bytes(store.write.get(meta_keys.META_ACCESS_MODE, db=store.tables.meta) or b"")
         store.commit()
     finally:
         store.close()
@@ -114,3 +127,4 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> None:
     with data.open("rb") as file:
         # The store's commit does not sync LMDB's meta page, so the file is synced here.
         os.fsync(file.fileno())
+    return access_mode or ACCESS_MODE_OPEN

@@ -18,14 +18,14 @@ def warnings_of(
     verification: VerificationView | None = None,
     waits_for: Collection[int] = (),
     *,
-    is_open: bool = False,
+    is_open: bool | None = None,
     members: Membership | None = None,
 ) -> tuple[str, ...]:
     """Returns one sentence for each risk.
 
     `verification` is the node's latest check of its data for corruption. `waits_for` holds the members that must
-    respond before the node can recover from an empty disk. `is_open` means that the cluster is known not to enforce
-    roles.
+    respond before the node can recover from an empty disk. `is_open` is False if the cluster enforces roles, and
+    None while its access mode is not known yet.
     """
     found = []
     is_reachable = not is_loopback(split_address(config.listen)[0])
@@ -43,7 +43,7 @@ def warnings_of(
     if is_reachable and config.tls is None:
         risk = (
             "anyone on the network path can read tokens"
-            if config.auth.enforce
+            if config.auth.enforce or is_open is False
             else "anyone who reaches it can read and run jobs"
         )
         found.append(

@@ -44,7 +44,7 @@ COMMENTS = {
     'raftsched.v1.ProtectionGap.nodes': 'The members that the gap concerns.',
     'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_UNKNOWN_NODE': 'The ports of a member are unknown.',
     'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_PEER_PORT': 'A peer port admits anyone.',
-    'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_ROLES': 'A client port or an HTTP port admits anyone.',
+    'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_ROLES': 'A client port or an HTTP port admits anyone, or only some nodes enforce roles.',
     'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_ENCRYPTION': 'A client port or an HTTP port that other machines can reach is not encrypted.',
     'raftsched.v1.ProtectionGapKind.PROTECTION_GAP_KIND_DIFFERENCE': 'The members protect a port in different ways.',
     'raftsched.v1.GetHealthResponse.summary': 'The verdict in a sentence or two.',

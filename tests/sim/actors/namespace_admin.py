@@ -33,7 +33,8 @@ class NamespaceAdmin:
     A token has the form WORKER@NAMESPACE, and also serves as the worker's name.
     """
 
-    def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
+    def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random, keeps_sessions: bool) -> None:
+        self._keeps_sessions = keeps_sessions
         self._nodes = nodes
         self._timeline = timeline
         self._rng = rng
@@ -75,6 +76,8 @@ class NamespaceAdmin:
             return
         self._timeline.note("gets a token", worker.number, token)
         worker.token = token
-        if worker.is_up:
+        if self._keeps_sessions:
+            worker.reconnect()
+        elif worker.is_up:
             worker.crash()
             worker.start()

@@ -188,6 +188,12 @@ class SimWorker:
 
         self._soon(HELLO_US, no_welcome)
 
+    def reconnect(self) -> None:
+        """Closes all streams. They open again with the same session, and with the current token."""
+        for stream in list(self._streams.values()):
+            stream.connection.shut(self.number)
+            self._lost(stream)
+
     def _send(self, stream: Stream, message: worker_pb2.WorkerMessage) -> None:
         stream.connection.send(self.number, message.SerializeToString())
 

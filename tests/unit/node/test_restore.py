@@ -60,7 +60,8 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 def test_a_restored_state_is_the_old_one_without_the_old_nodes(backup: Path, data_dir: Path) -> None:
-    header = restore(backup, data_dir, OWNER)
+    header, access_mode = restore(backup, data_dir, OWNER)
+    assert access_mode == ACCESS_MODE_OPEN
     machine = Machine(Store(data_dir / "state"), node_id=1)
     assert (machine.applied_term, machine.digest.hex()) == (4, header.digest)
     assert machine.membership == (0, b"")
@@ -70,7 +71,7 @@ def test_a_restored_state_is_the_old_one_without_the_old_nodes(backup: Path, dat
 
 
 def test_a_position_in_the_old_change_feed_is_reported_as_lost(backup: Path, data_dir: Path) -> None:
-    header = restore(backup, data_dir, OWNER)
+    header = restore(backup, data_dir, OWNER).header
     machine = Machine(Store(data_dir / "state"), node_id=1)
     check_position(machine.view(), machine.applied_index)
     with pytest.raises(FeedPositionLost):

@@ -32,6 +32,11 @@ def test_tls_without_clients_certificates_is_warned_of_until_roles_are_enforced(
     assert not warnings_of(node, is_open=False)
 
 
+def test_without_tls_the_risk_depends_on_whether_the_cluster_enforces_roles() -> None:
+    assert "can read and run jobs" in warnings_of(config("0.0.0.0"), is_open=True)[0]
+    assert "can read tokens" in warnings_of(config("0.0.0.0"), is_open=False)[0]
+
+
 def test_an_aborted_verification_causes_a_warning() -> None:
     given_up = VerificationView(7, cluster_pb2.VERIFICATION_STATE_CANCELLED, "", 0, 0, 5, "no room", (), ())
     assert warnings_of(config("localhost"), given_up) == ("node 2 could not finish its last verification: no room",)

@@ -2,15 +2,16 @@
 
 `Guard` identifies the caller and finds its grant. It checks the grant's role, restricts the request and the response to
 the grant's namespace and queues, and applies the grant's rate limits. The cluster's access mode decides what a failed
-check does: OPEN skips the checks, OBSERVE only records the refusal, and ENFORCE raises it. Open streams are authorized
-again when grants change or expire.
+check does: OPEN skips the checks, and ENFORCE raises the refusal. OBSERVE runs every step on a copy, and records each
+refusal and each change to a request or a response. Open streams are authorized again when grants change or expire.
 """
 
 import asyncio
 import copy
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from time import monotonic
 from typing import Any, cast
 
@@ -18,15 +19,17 @@ from google.protobuf.message import Message
 
 from raftsched.api.access import required_roles, response_filter
 from raftsched.api.access.identities import Identity, identify
+from raftsched.api.access.initial_grants import InitialGrants
 from raftsched.api.access.request_scope import check_jobs, confine
 from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
+from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model import grants
 from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError, TooManyRequests
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
-from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant, Refusal
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OBSERVE, ACCESS_MODE_OPEN, Grant, Refusal
 from raftsched.v1.audit_pb2 import Caller
 
 Behaviour = Callable[[Any, RpcContext], Awaitable[Any]]
@@ -45,7 +48,7 @@ _CallerKey = tuple[int, str]
 
 
 class RefusalLog:
-    """A bounded in-memory log of the calls that this node has refused, or would have refused if roles were enforced.
+    """A bounded in-memory log of the calls that this node has refused, or that enforcing would refuse or change.
 
     ListRefusals reads the log. Operators use it in OBSERVE mode to find callers that still lack a grant.
     """
@@ -94,12 +97,15 @@ class Quotas:
             raise TooManyRequests(f"{caller.name} may make {rate:,} calls a second at each node.", limit=str(rate))
         self._buckets[key] = left - 1, now_s
 
-    @contextmanager
-    def stream(self, caller: Caller, limit: int) -> Iterator[None]:
-        """Counts a stream while it is open. Raises TooManyRequests if the caller has reached its limit."""
-        key = caller.proof, caller.name
-        if 0 < limit <= self._streams[key]:
+    def check_streams(self, caller: Caller, grant: Grant) -> None:
+        """Raises TooManyRequests if the caller has more streams open than its grant allows."""
+        if 0 < (limit := grant.streams) < self._streams[caller.proof, caller.name]:
             raise TooManyRequests(f"{caller.name} may have {limit:,} streams open at each node.", limit=str(limit))
+
+    @contextmanager
+    def stream(self, caller: Caller) -> Iterator[None]:
+        """Counts a stream while it is open."""
+        key = caller.proof, caller.name
         self._streams[key] += 1
         try:
             yield
@@ -121,6 +127,11 @@ class Call:
         self.mode = guard.mode_for(context)
         # The request that was authorized. For a client stream, this is the first message.
         self.request: Message | None = None
+        # In OBSERVE mode: whether the call is in the RefusalLog already. Each call counts once, with its first reason.
+        self.is_recorded = False
+        # In OBSERVE mode: the "not found" error with which ENFORCE would end the call. It is a change only if the call
+        # succeeds.
+        self.not_found: RaftschedError | None = None
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.context, name)
@@ -149,6 +160,17 @@ async def require_queues(context: RpcContext, find: FindJobs) -> None:
         await call.guard.authorize_jobs(call, find)
 
 
+def observe(context: RpcContext, rehearse: Callable[[Grant], str]) -> None:
+    """In OBSERVE mode, records what a service's own use of `Call.binding` would do to the call if roles were enforced.
+
+    `rehearse` gets the caller's grant, and must change nothing. It raises the refusal, or returns a sentence that
+    describes the change, or "".
+    """
+    if (call := call_of(context)) and call.mode == ACCESS_MODE_OBSERVE and call.identity.grant is not None:
+        with call.guard.recording_refusals(call):
+            call.guard.record(call, rehearse(call.identity.grant))
+
+
 class Guard:
     """Authorizes the calls of one server. Used on that server's event loop.
 
@@ -157,7 +179,13 @@ class Guard:
     """
 
     def __init__(
-        self, gate: CoreGate, wall_ms: Callable[[], int], node_grants: Mapping[bytes, Grant], *, enforces: bool
+        self,
+        gate: CoreGate,
+        wall_ms: Callable[[], int],
+        node_grants: Mapping[bytes, Grant],
+        *,
+        enforces: bool,
+        initial_grants: Sequence[PutGrant] = (),
     ) -> None:
         self.refusals = RefusalLog()
         self.node_grants = node_grants
@@ -166,24 +194,40 @@ class Guard:
         self._core = gate.core
         self._wall_ms = wall_ms
         self._quotas = Quotas()
+        self._initial_grants = InitialGrants(gate.core, initial_grants)
         # Whether this node has been healthy, and so up to date, at least once. Before that, its state may show an open
         # cluster that in fact enforces roles.
         self._was_current = False
         # Each open stream, with the function that ends it.
         self._streams: dict[Call, Callable[[RaftschedError], None]] = {}
         self._reviews: set[asyncio.Task[None]] = set()
+        # When this node saw the cluster's mode become ENFORCE: None in any other mode, and 0 if it was so at the start.
+        self._enforced_ms: int | None = 0
 
     def start(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._core.machine.access_watchers.append(self._on_change)
+        self._note_mode()
+        self._initial_grants.start()
 
     def stop(self) -> None:
+        self._initial_grants.stop()
         with suppress(ValueError):
             self._core.machine.access_watchers.remove(self._on_change)
 
     @property
     def knows_tokens(self) -> bool:
         return bool(self.node_grants or self._core.machine.access.by_name)
+
+    def was_open_within(self, span_ms: int) -> bool:
+        """Whether this node has admitted callers without a role at any time in the last `span_ms`."""
+        return not self.enforces and (self._enforced_ms is None or self.now_ms() - self._enforced_ms <= span_ms)
+
+    def _note_mode(self) -> None:
+        if self._core.machine.access.mode != ACCESS_MODE_ENFORCE:
+            self._enforced_ms = None
+        elif self._enforced_ms is None:
+            self._enforced_ms = self.now_ms()
 
     def now_ms(self) -> int:
         try:
@@ -223,6 +267,8 @@ class Guard:
             )
         else:
             response = await behaviour(request, cast("RpcContext", call))
+        if call.mode == ACCESS_MODE_OBSERVE:
+            await self._observe_response(call, request, response)
         if (
             access_state is not self._core.machine.access
             and required_roles.rule_of(method).reads
@@ -233,6 +279,21 @@ class Guard:
             return await self.unary(method, behaviour, request, context)
         return response
 
+    async def _observe_response(self, call: Call, request: Any, response: Any) -> None:
+        """Records the call if ENFORCE would not have given it this response."""
+        self.record(call, str(call.not_found or ""))
+        grant = call.identity.grant
+        if call.is_recorded or grant is None or not grant.namespace or not required_roles.rule_of(call.method).reads:
+            return
+
+        async def copied(_request: Any, _context: RpcContext) -> Any:
+            return copy.deepcopy(response)
+
+        if await response_filter.call_and_filter(self._gate, grant, copied, request, call.context) != response:
+            self.record(
+                call, f"With roles enforced, the response omits what lies outside the namespace {grant.namespace}."
+            )
+
     async def admit(self, method: str, context: RpcContext, request: Message | None = None) -> Call:
         """Identifies, authorizes and rate-limits a call, and narrows its request in place to the caller's grant.
 
@@ -241,9 +302,19 @@ class Guard:
         """
         call = await self._identify_call(method, context)
         await self.authorize(call, request)
-        if (grant := call.binding) is not None:
-            self._quotas.count_call(call.caller, grant, monotonic())
+        self._check_quota(call, lambda grant: self._quotas.count_call(call.caller, grant, monotonic()))
         return call
+
+    def _check_quota(self, call: Call, check: Callable[[Grant], None]) -> None:
+        """Runs `check` with the caller's grant. ENFORCE raises its TooManyRequests, and OBSERVE records it."""
+        if call.mode == ACCESS_MODE_OPEN or call.identity.grant is None:
+            return
+        try:
+            check(call.identity.grant)
+        except TooManyRequests as error:
+            if call.mode == ACCESS_MODE_ENFORCE:
+                raise
+            self.record(call, str(error))
 
     async def preview(self, method: str, context: RpcContext) -> Call:
         """Checks only the caller's role, so that the HTTP port can refuse a call before it reads the request body."""
@@ -265,6 +336,7 @@ class Guard:
         # A worker's stream (Connect) needs the grant in every access mode, because the worker gets only executions from
         # its token's namespace even if roles are not enforced.
         if call.identity.is_unknown and (call.mode == ACCESS_MODE_ENFORCE or method == required_roles.CONNECT):
+            await self._initial_grants.wait(context)
             # The grant may just have been created through another node.
             await self._gate.wait_readable(_CURRENT, context)
             call = Call(self, method, context)
@@ -278,8 +350,11 @@ class Guard:
         call.request = request
         if call.mode == ACCESS_MODE_OPEN:
             return
-        with self._recording_refusals(call):
-            await self._check(call, request if call.mode == ACCESS_MODE_ENFORCE else copy.deepcopy(request))
+        with self.recording_refusals(call):
+            if call.mode == ACCESS_MODE_ENFORCE:
+                await self._check(call, request)
+            else:
+                self.record(call, await self._check(call, copy.deepcopy(request)))
 
     async def authorize_jobs(self, call: Call, find: FindJobs) -> None:
         """Implements `require_queues`.
@@ -295,11 +370,17 @@ class Guard:
                 check_jobs(grant, view, find(view))
 
         if required_roles.rule_of(call.method, call.request).runs:
-            with self._recording_refusals(call):
+            with self.recording_refusals(call):
                 await asyncio.to_thread(read)
 
+    def record(self, call: Call, message: str) -> None:
+        """Adds the call to the RefusalLog, unless `message` is empty or the call is there already."""
+        if message and not call.is_recorded:
+            call.is_recorded = call.mode == ACCESS_MODE_OBSERVE
+            self.refusals.note(call.caller, required_roles.call_name(call.method), message, self.now_ms())
+
     @contextmanager
-    def _recording_refusals(self, call: Call) -> Iterator[None]:
+    def recording_refusals(self, call: Call) -> Iterator[None]:
         """Records a refusal that is raised in the block. Errors propagate only in ENFORCE mode."""
         try:
             yield
@@ -308,18 +389,22 @@ class Guard:
             # reason, PermissionDenied, is then the error's `__cause__`.
             reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
             if reason.code in _REFUSALS:
-                self.refusals.note(call.caller, required_roles.call_name(call.method), str(reason), self.now_ms())
+                self.record(call, str(reason))
+            elif reason.code is Code.NOT_FOUND:
+                call.not_found = reason
             if call.mode == ACCESS_MODE_ENFORCE:
                 raise
 
-    async def _check(self, call: Call, request: Message | None) -> None:
+    async def _check(self, call: Call, request: Message | None) -> str:
+        """Raises the refusal, or narrows the request and returns what `confine` says about its meaning."""
         grant, rule = call.identity.grant, required_roles.rule_of(call.method, request)
         if grant is None:
             assert call.identity.refusal is not None
             raise call.identity.refusal
         required_roles.check_role(grant, rule, call.method)
-        if request is not None and not grants.is_cluster_admin(grant):
-            await confine(self._gate, grant, rule, request, call.context)
+        if request is None or grants.is_cluster_admin(grant):
+            return ""
+        return await confine(self._gate, grant, rule, request, call.context)
 
     def _has_changed(self, call: Call) -> bool:
         """Whether roles are now enforced, and the caller has no grant or a different one from when the call was
@@ -345,7 +430,9 @@ class Guard:
 
         try:
             async with asyncio.timeout(None) as scope:
-                with self._quotas.stream(call.caller, call.binding.streams if call.binding else 0):
+                with self._quotas.stream(call.caller):
+                    self._check_quota(call, partial(self._quotas.check_streams, call.caller))
+                    self.record(call, str(call.not_found or ""))
                     self._streams[call] = end
                     expiry = asyncio.create_task(self._review_at_expiry(call))
                     try:
@@ -373,6 +460,7 @@ class Guard:
         self._loop.call_soon_threadsafe(self._start_review)
 
     def _start_review(self) -> None:
+        self._note_mode()
         task = self._loop.create_task(self._review(*self._streams))
         self._reviews.add(task)
         task.add_done_callback(self._reviews.discard)
@@ -394,6 +482,8 @@ class Guard:
                 await self.authorize(now, asked)
             except RaftschedError as error:
                 reason = error
+            if now.mode == ACCESS_MODE_OBSERVE:
+                self._check_quota(now, partial(self._quotas.check_streams, now.caller))
             if reason is None and (asked != call.request or now.identity.grant not in (None, call.identity.grant)):
                 reason = NodeNotReady("The access rules have changed; open the stream again.")
             if reason is not None and call in self._streams:

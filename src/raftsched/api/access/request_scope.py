@@ -65,6 +65,10 @@ _CHECKED_IF_UNSET = ("filter", "job")
 # These reads may refer to a job that has been deleted.
 _HISTORY_REQUESTS = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
 
+# In these messages an empty namespace means all namespaces. Elsewhere it means that of the enclosing message, or
+# "default".
+_EMPTY_MEANS_ALL = re.compile(r".*Filter|Grant|RevokeGrantRequest|List(?!Calendars|DeadLetters).*Request")
+
 
 def kind_of_id_field(field: Any) -> Kind | None:
     """Returns the kind of resource that an id field refers to, or None if the field needs no check.
@@ -93,22 +97,24 @@ def _needs_check(descriptor: Any) -> bool:
     return any(layout_of(descriptor)) or "queues" in descriptor.fields_by_name
 
 
-async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
+async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> str:
     """Checks a request against the caller's grant, and narrows it in place to the grant's namespace and queues.
+
+    Returns a sentence that says how the narrowing changes the request's meaning, or "" if it does not.
 
     Raises PermissionDenied, a "not found" error for an id outside the namespace, and the errors of
     `CoreGate.wait_readable` if a linearizable read fails.
     """
     checker = _RequestCheck(grant, rule, request)
     if not (grant.namespace or checker.checks_queues or checker.prunes or hasattr(request, "action")):
-        return
+        return ""
     is_large = request.ByteSize() >= _THREAD_FROM_BYTES
     if is_large:
         await asyncio.to_thread(checker.visit, request)
     else:
         checker.visit(request)
     if not checker.subjects and not checker.prunes:
-        return
+        return checker.change
 
     async def check(*, is_current: bool) -> bool:
         def read() -> bool:
@@ -123,6 +129,7 @@ async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, contex
     if checker.checks_queues or checker.prunes or not await check(is_current=False):
         await gate.wait_readable(_CURRENT, context)
         await check(is_current=True)
+    return checker.change
 
 
 def check_jobs(grant: Grant, view: View, jobs: Iterable[int]) -> None:
@@ -141,6 +148,13 @@ def _check_queue(grant: Grant, queue: str) -> None:
         raise PermissionDenied(
             f"{grant.name} may not use the queue {queue}; its grant names {', '.join(grant.queues)}."
         )
+
+
+def _meaning_of_empty(message: Any, inherited: str) -> str:
+    """Returns the namespace that a message selects if it names none, or "" for all namespaces."""
+    kind = message.DESCRIPTOR.name
+    names_one_job = kind == "AuditFilter" and message.job_name
+    return "" if _EMPTY_MEANS_ALL.fullmatch(kind) and not names_one_job else inherited
 
 
 class _RequestCheck:
@@ -164,6 +178,8 @@ class _RequestCheck:
         # with JOB_NOT_FOUND and no field path means something else: that the request is a retry, and that the job which
         # it created has been removed since.
         self._upstream_fields: dict[int, str] = {}
+        # How the narrowing has changed the request's meaning, or "".
+        self.change = ""
 
     def visit(self, message: Any, inherited: str = DEFAULT_NAME, path: str = "") -> None:
         """Checks a message and its nested messages, and collects their references. Raises PermissionDenied.
@@ -173,7 +189,12 @@ class _RequestCheck:
         has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
         kind = message.DESCRIPTOR.name
         if has_namespace:
-            self._resolve_namespace(message)
+            # An id determines its namespace, and so does the job that an update names.
+            is_implied = any(getattr(message, name) for name in ids) or (kind, self._name) == (
+                "Job",
+                "UpdateJobRequest",
+            )
+            self._resolve_namespace(message, self._namespace if is_implied else _meaning_of_empty(message, inherited))
             inherited = message.namespace or inherited
         if kind == "BulkAction":
             self._restrict_bulk_filter(message)
@@ -196,7 +217,8 @@ class _RequestCheck:
             elif name in _CHECKED_IF_UNSET or message.HasField(name):
                 self.visit(value, inherited, f"{path}{name}.")
 
-    def _resolve_namespace(self, message: Any) -> None:
+    def _resolve_namespace(self, message: Any, if_empty: str) -> None:
+        """`if_empty` is the namespace that an empty field would select without the grant, or "" for all."""
         if not self._namespace or message.namespace == self._namespace:
             return
         if message.namespace:
@@ -204,6 +226,11 @@ class _RequestCheck:
                 f"{self._grant.name} has a role only in the namespace {self._namespace}, not in {message.namespace}."
             )
         message.namespace = self._namespace
+        if if_empty != self._namespace:
+            self.change = (
+                f"The request names no namespace. With roles enforced, it applies to {self._namespace} instead of"
+                f" {if_empty or 'all namespaces'}; name the namespace."
+            )
 
     def _restrict_bulk_filter(self, action: Any) -> None:
         """Makes sure that a bulk action has a filter, so that `visit` can set the filter's namespace.
@@ -227,7 +254,11 @@ class _RequestCheck:
         # would make it pass, and the action would affect that whole queue.
         given = {field.name for field, _ in wanted.ListFields()} - {"namespace", "unresolved", "search_steps"}
         if action.all or given:
-            wanted.queue = wanted.queue or queues[0]
+            if not wanted.queue:
+                wanted.queue = queues[0]
+                self.change = (
+                    f"The filter names no queue. With roles enforced, it matches only {queues[0]}; name the queue."
+                )
             _check_queue(self._grant, wanted.queue)
 
     def _visit_queues(self, message: Any, kind: str, namespace: str) -> None:

@@ -1,6 +1,6 @@
 """ClusterService: this node's view of the cluster, health, data verification, backups and membership changes.
 
-The health report is built in `api/health/`, and backups in `backup.py`.
+The health report is built in `api/health/`, the assessment of ports in `protection.py`, and backups in `backup.py`.
 
 Each membership change or leadership transfer is made once per `request_id`, and gets an audit record. Request ids and
 audit records need cluster level 2. At level 1 the change is made without them rather than refused, because operators
@@ -17,18 +17,20 @@ from heapq import nlargest
 from itertools import chain, islice
 from typing import cast
 
+from raftsched.api.access.guard import call_of
 from raftsched.api.audit.changes import arguments
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
 from raftsched.api.calls.validate import check_node_address, check_node_id
+from raftsched.api.cluster import protection
 from raftsched.api.cluster.backup import Backups
 from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
 from raftsched.api.health.verdict import HealthChecker
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
+from raftsched.model import grants, levels
 from raftsched.model.errors import BackupNotRead, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.state.machine import Machine
@@ -36,7 +38,7 @@ from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
 from raftsched.state.results import Repeated, VerificationStarted
 from raftsched.state.rules.requests.request_ids import was_applied
-from raftsched.v1 import audit_pb2, cluster_pb2, cluster_pb2_grpc, job_pb2
+from raftsched.v1 import access_pb2, audit_pb2, cluster_pb2, cluster_pb2_grpc, job_pb2
 
 # The maximum number of queues in a status response. A client may by mistake give each job its own queue, and the
 # response must still fit into a message.
@@ -65,7 +67,17 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         known = await self._cluster_view(request, context)
         # Counting the leases of ten thousand workers takes seconds. Do it on a thread, so that the event loop still
         # receives their heartbeats.
-        return await asyncio.to_thread(self._status, known)
+        status = await asyncio.to_thread(self._status, known)
+        call = call_of(context)
+        # The list of open ports would help an attacker, so only those who can close them see it.
+        if call is None or call.binding is None or grants.is_cluster_admin(call.binding):
+            access = self._core.machine.access
+            has_admin = bool(call and call.guard.node_grants) or any(
+                _is_lasting_admin_token(one.grant) for one in access.by_name.values()
+            )
+            status.protection.CopyFrom(protection.assess(known.peers, access.mode, has_admin=has_admin))
+            status.warnings.extend(protection.warnings_of(status.protection))
+        return status
 
     async def GetHealth(
         self, request: cluster_pb2.GetHealthRequest, context: RpcContext
@@ -260,6 +272,12 @@ async def _transfer_leadership(
         note = command_pb2.NoteTransfer(record=_audit_record("node.lead", request.to or leader, context))
         await gate.submit(command_pb2.Command(note_transfer=note, once=named), context)
     return leader
+
+
+def _is_lasting_admin_token(grant: access_pb2.Grant) -> bool:
+    """Whether the grant can sign in at every node, at any time, as an admin of all namespaces."""
+    is_token = grant.kind == access_pb2.GRANT_KIND_TOKEN
+    return is_token and grants.is_cluster_admin(grant) and not grant.HasField("expire_time")
 
 
 def _audit_record(action: str, node: int, context: RpcContext, address: str = "") -> audit_pb2.AuditRecord:

@@ -110,7 +110,11 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             check_hello(first.hello)
         if (call := call_of(context)) is not None:
             await call.guard.authorize(call, first)
-        if not await stream.hello(first, call.identity.grant if call else None):
+        grant = call.identity.grant if call else None
+        # A session that was opened without a token outlives the switch to ENFORCE by at most its TTL. Only until then
+        # may a namespace's token adopt a session without a namespace. Later, such a session belongs to a wider grant.
+        may_adopt = call is not None and call.guard.was_open_within(self._settings.session_ttl_ms)
+        if not await stream.hello(first, grant, may_adopt=may_adopt):
             # The session has ended. Block until cancelled: the writer closes the stream after it has notified the
             # worker.
             await asyncio.Event().wait()

@@ -24,7 +24,9 @@ _MODE_DESCRIPTIONS = {
     AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
 }
 # A node that enforces roles may do so by its own settings, while the other nodes are open.
-_NODE_ENFORCES = "this node enforces roles: callers without one are refused; `raftsched cluster status` checks all nodes"
+_NODE_ENFORCES = (
+    "this node enforces roles: callers without one are refused; `raftsched cluster status` checks all nodes"
+)
 _PORTS_UNKNOWN = (
     "Nodes before release 0.4.0 do not report their ports. Roles do not protect the peer port, which needs a cluster"
     " secret or certificates: see docs/operating/tls.md"

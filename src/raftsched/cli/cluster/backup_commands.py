@@ -28,18 +28,24 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAG
 from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.printing.responses import print_response
-from raftsched.client import NodeHealth, SyncClient
+from raftsched.client import AccessMode, NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError as CallFailed
 from raftsched.model.errors import RaftschedError
 from raftsched.node import corruption_note, identity
 from raftsched.node.identity import RESTORING, Identity
 from raftsched.store.files.backup_file import BackupHeader, read_backup, read_backup_from
 from raftsched.store.files.durable import make_directory, sync_directory
-from raftsched.v1 import cluster_pb2
+from raftsched.v1 import access_pb2, cluster_pb2
 
 _PATH = HomePath(path_type=Path)
 
 _STANDARD_STREAM = Path("-")
+# What the access mode of a backup means for the restored cluster.
+_ENFORCED = "roles are enforced. Tokens that were revoked after the backup work again\nnext: raftsched token list"
+_NOT_ENFORCED = (
+    "every caller may do everything, except at nodes whose settings say auth.enforce. Only the backup's tokens exist\n"
+    "next: start the nodes, and follow the advice of raftsched cluster status"
+)
 
 
 @click.command("backup", epilog=EXIT_CODES_HELP)
@@ -223,7 +229,8 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
     The new cluster continues from the moment of the backup, so jobs that the old cluster ran after that moment run
     again. Recurring jobs handle missed ticks by their catch-up policy. Executions that were leased to workers are
-    leased again once the old sessions expire, and may run twice.
+    leased again once the old sessions expire, and may run twice. The tokens and the access mode are those of the
+    backup.
 
     \b
     Example, on three machines:
@@ -260,15 +267,18 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
             with locked(data_dir):
                 # Check again under the lock, since a node may have started in the directory meanwhile.
                 _refuse_if_used(data_dir)
-                header = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
+                header, mode = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason) from error
         except OSError as error:
             raise Failure(str(error)) from error
+    access_mode = AccessMode(access_pb2.AccessMode.Name(mode).removeprefix("ACCESS_MODE_"))
     if as_json:
-        print_json({"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id, **asdict(header)})
-    else:
-        _print(header, [("node", f"{node_id} of {cluster_id}, in {data_dir}")])
+        new = {"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id, "access_mode": access_mode}
+        print_json(new | asdict(header))
+        return
+    access = _ENFORCED if access_mode == AccessMode.ENFORCE else _NOT_ENFORCED
+    _print(header, [("node", f"{node_id} of {cluster_id}, in {data_dir}"), ("access mode", f"{access_mode}: {access}")])
 
 
 def _refuse_if_used(data_dir: Path) -> None:

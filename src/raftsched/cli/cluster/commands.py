@@ -14,6 +14,7 @@ import click
 import grpc
 
 from raftsched.cli.cluster.node_reports import NODE_TIMEOUT_S, NodeReport, ask_nodes
+from raftsched.cli.cluster.protection import best_assessor, print_ports, protection_facts
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table, to_json_value
@@ -56,10 +57,11 @@ def cluster() -> None:
 @cluster.command("status", epilog=EXIT_CODES_HELP)
 @connects_and_watches
 def status(connection: Connection) -> None:
-    """Show the cluster's problems, nodes, queues, workers and counts.
+    """Show the cluster's problems, protection, nodes, queues, workers and counts.
 
     Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node responds or
-    the cluster has no quorum. Problems with the workload, such as failing jobs, do not affect the exit code.
+    the cluster has no quorum. Problems with the workload, such as failing jobs, and gaps in the protection do not
+    affect the exit code.
 
     If the cluster is reachable only through a forwarded port, the other nodes count as healthy while the responding
     node is connected to them.
@@ -75,12 +77,14 @@ def status(connection: Connection) -> None:
     # Cluster-wide facts come from the best-informed node that responded.
     best = max((one.status for one in reports if one.status), key=_freshness, default=first)
     best = _with_newest_level(best, reports)
+    assessor = best_assessor([*(one.status for one in reports if one.status), first])
+    best = replace(best, protection=assessor.protection)
     unhealthy = [one.id for one in reports if one.is_unhealthy]
     health = _health(reports, unhealthy, connection.credentials())
     if connection.as_json:
         of_cluster = _cluster_document(best) | {
             "alarms": to_json_value(_alarms(best, reports)),
-            "warnings": _warnings(reports),
+            "warnings": [*_node_warnings(reports), *_split_warnings(assessor)[1]],
             "verdict": health.verdict,
             "summary": health.summary,
             "problems": to_json_value(health.problems),
@@ -150,8 +154,15 @@ def _alarms(best: ClusterStatus, reports: list[NodeReport]) -> list[Alarm]:
     return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
 
 
-def _warnings(reports: list[NodeReport]) -> list[str]:
-    return [warning for one in reports if one.status for warning in one.status.warnings]
+def _split_warnings(status: ClusterStatus) -> tuple[list[str], list[str]]:
+    """Returns the warnings about the node itself, and those that restate the gaps in the cluster's protection."""
+    gaps = tuple(gap.summary for gap in status.protection.gaps) if status.protection else ()
+    own = [warning for warning in status.warnings if not warning.startswith(gaps)]
+    return own, [warning for warning in status.warnings if warning not in own]
+
+
+def _node_warnings(reports: list[NodeReport]) -> list[str]:
+    return [warning for one in reports if one.status for warning in _split_warnings(one.status)[0]]
 
 
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:
@@ -186,7 +197,8 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
             ("other records", _record_counts(best.kept)),
-            *(("WARNING", warning) for warning in _warnings(reports)),
+            *protection_facts(best.protection),
+            *(("WARNING", warning) for warning in _node_warnings(reports)),
             *(("ALARM", alarm.message) for alarm in _alarms(best, reports)),
         ]
     )
@@ -196,6 +208,7 @@ def _print_status(best: ClusterStatus, reports: list[NodeReport], health: Cluste
         empty="",
         title="\nnodes",
     )
+    print_ports(best.protection, (one.id for one in reports))
     if best.queues:
         rows = ((one.name, one.ready, one.workers) for one in best.queues)
         print_table(("queue", "ready", "workers"), rows, empty="", title="\nqueues")

@@ -4,17 +4,26 @@ import { members, status } from "../api/cluster.js";
 import { ownNamespace } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { count, plural, sentence } from "../lib/format.js";
+import { protectionCard } from "../panels/protection.js";
 import { card, code, facts, heading, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
+
+/**
+ * Returns the warnings, without those that the protection card shows with their commands.
+ * @param {NonNullable<ReturnType<typeof status>["data"]>} cluster
+ */
+function nodeWarnings({ warnings, protection }) {
+  return warnings.filter((text) => !protection?.gaps.some(({ summary }) => text.startsWith(summary)));
+}
 
 export function nodesPage() {
   return [
     heading("Nodes", { detail: "Each node holds all data. Nodes at the same entry have the same digest" }),
     loaded(status(), (cluster) => [
       cluster.alarms.map(({ message }) => notice("bad", prose(sentence(message)))),
-      [...cluster.level_held_back_by, ...cluster.warnings].map((text) => notice("warn", prose(sentence(text)))),
+      [...cluster.level_held_back_by, ...nodeWarnings(cluster)].map((text) => notice("warn", prose(sentence(text)))),
       sheet(
         table(members(), ({ id }) => id, [
           [
@@ -33,6 +42,7 @@ export function nodesPage() {
           ["Digest", ({ ownStatus }) => (ownStatus ? code(ownStatus.state_digest.slice(0, 12)) : NOTHING), "number"],
         ]),
       ),
+      cluster.protection && protectionCard(cluster.protection),
       card(
         "Cluster",
         `according to node ${cluster.node}`,

@@ -1,4 +1,4 @@
-"""Applies OpenSession, NameHandlers, Renew and CloseSession.
+"""Applies OpenSession, RestrictSession, NameHandlers, Renew and CloseSession.
 
 A session is a worker's registration with the cluster, and heartbeats renew it. Leases are valid only while their
 session is open. When a session ends, its executions become ready for other workers.
@@ -54,6 +54,19 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
         context.worker_groups.restrict_to_namespace(session, namespace)
     context.worker_groups.join(session)
     return SessionOpened(session)
+
+
+def apply_restrict_session(context: ApplyContext, command: command_pb2.RestrictSession) -> Done:
+    """Restricts an open session to a namespace, unless it has one. Raises InvalidField.
+
+    The session keeps its leases, including those of other namespaces, so that running handlers can finish.
+    """
+    if not 1 <= len(command.namespace) <= limits.NAMESPACE_MAX_LENGTH:
+        raise InvalidField(f"must be 1–{limits.NAMESPACE_MAX_LENGTH} characters", field="namespace")
+    if command.session in context.sessions and not context.worker_groups.handlers_of(command.session).namespace:
+        namespace_lanes.begin(context)
+        context.worker_groups.restrict_joined(command.session, command.namespace)
+    return Done()
 
 
 def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:

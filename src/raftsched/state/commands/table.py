@@ -44,7 +44,13 @@ from raftsched.state.commands.record_timings import apply_record_timings
 from raftsched.state.commands.restamp import apply_replace_ticks
 from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.schedules import apply_extend_ticks
-from raftsched.state.commands.sessions import apply_close_session, apply_name_handlers, apply_open_session, apply_renew
+from raftsched.state.commands.sessions import (
+    apply_close_session,
+    apply_name_handlers,
+    apply_open_session,
+    apply_renew,
+    apply_restrict_session,
+)
 from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
@@ -138,7 +144,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "revoke_grant": grants.apply_revoke_grant,
         "set_access_mode": grants.apply_set_access_mode,
     },
-    levels.LEVEL_4: {},
+    levels.LEVEL_4: {
+        "restrict_session": apply_restrict_session,
+    },
 }
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (

@@ -85,6 +85,13 @@ class WorkerGroups:
         self._writer.put(self._writer.tables.meta, META_SESSION_NAMESPACE + keys.pack_id(session), namespace.encode())
         self._restrict(session, namespace)
 
+    def restrict_joined(self, session: int, namespace: str) -> None:
+        """Like `restrict_to_namespace`, for a session that has already joined its groups. It keeps its handlers."""
+        row = self._rows.get(session)
+        self._leave(session)
+        self.restrict_to_namespace(session, namespace)
+        self._join_with(session, row)
+
     def _restrict(self, session: int, namespace: str) -> None:
         named = self.row_of(session).handlers
         self._restricted[session] = HandlerSet(named.names, all_but=named.all_but, namespace=namespace)
@@ -120,6 +127,9 @@ class WorkerGroups:
     def change(self, session: int, row: HandlersRow | None) -> None:
         """Replaces the handlers of an open session. With None, the session accepts any handler."""
         self._leave(session)
+        self._join_with(session, row)
+
+    def _join_with(self, session: int, row: HandlersRow | None) -> None:
         if row is not None:
             self._rows[session] = row
             self._writer.put(self._table, keys.pack_id(session), row.pack())

@@ -75,7 +75,8 @@ async def test_observe_mode_records_refusals_and_changes_no_request(teams: Teams
     listed = await teams.api.jobs.ListJobs(job_pb2.ListJobsRequest(), metadata=bearer(teams.tokens[0]))
     assert {job.namespace for job in listed.jobs} == {"shop", "bank"}
     noted = [(one.caller.name, one.call, one.count) for one in await teams.admin.refusals()]
-    assert noted == [("t1", "PauseJob", 1), ("t1", "GetJob", 1), ("old-script", "CreateJob", 2), ("", "WatchEvents", 1)]
+    of_viewer = [("t1", "ListJobs", 1), ("t1", "PauseJob", 1), ("t1", "GetJob", 1)]
+    assert noted == [*of_viewer, ("old-script", "CreateJob", 2), ("", "WatchEvents", 1)]
     await teams.admin.set_access_mode(AccessMode.ENFORCE)
     assert await end_of(stream) == "UNAUTHENTICATED"
 

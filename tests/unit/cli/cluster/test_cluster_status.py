@@ -7,8 +7,11 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
+from raftsched.api.cluster.protection import assess, warnings_of
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
+from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
+from tests.unit.api.cluster.test_protection import ENFORCES, SECRET, member
 from tests.unit.cli.fake_node import FakeNode
 
 DEAD_LETTERS = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, message="many dead letters")
@@ -57,6 +60,31 @@ def test_each_nodes_alarms_are_shown_and_cluster_alarms_only_once(address: str) 
 def test_nodes_of_an_earlier_release_give_no_verdict(address: str) -> None:
     result = CliRunner().invoke(main, ["cluster", "status", "--node", address])
     assert (result.exit_code, "UNKNOWN: Only nodes of release 0.3.0" in result.stdout) == (0, True)
+    assert "2 unknown unknown unknown" in " ".join(result.stdout.split())
+
+
+class NodeWithProtection(Node):
+    def GetStatus(
+        self, request: cluster_pb2.GetStatusRequest, context: grpc.ServicerContext
+    ) -> cluster_pb2.GetStatusResponse:
+        status = super().GetStatus(request, context)
+        members = member(1, SECRET, "127.0.0.1", auth=ENFORCES), member(2, SECRET, "127.0.0.1")
+        status.protection.CopyFrom(assess(members, ACCESS_MODE_OPEN, has_admin=True))
+        status.warnings.extend(warnings_of(status.protection))
+        return status
+
+
+def test_a_gap_is_shown_once_with_its_command_and_does_not_change_the_exit_code() -> None:
+    nodes: list[Node] = []
+    nodes += [NodeWithProtection(1, nodes), NodeWithProtection(2, nodes)]
+    arguments = ["cluster", "status", "--node", nodes[0].address]
+    text, as_json = (CliRunner().invoke(main, [*arguments, *more]) for more in ([], ["--json"]))
+    for one in nodes:
+        one.stop()
+    assert (text.exit_code, text.stdout.count("WARNING"), text.stdout.count("raftsched auth enforce")) == (0, 1, 1)
+    assert "2 anyone, unencrypted, loopback cluster secret, encrypted" in " ".join(text.stdout.split())
+    cluster = json.loads(as_json.stdout)["cluster"]
+    assert (cluster["protection"]["state"], len(cluster["warnings"])) == ("UNPROTECTED", 1)
 
 
 class NodeWithVerdict(Node):

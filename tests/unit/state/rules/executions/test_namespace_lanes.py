@@ -113,6 +113,21 @@ def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:
     assert node.state_of(execution) == SUCCEEDED
 
 
+def test_a_session_that_is_restricted_later_keeps_its_leases_and_handlers(node: Node) -> None:
+    session = node.open_session()
+    node.do(command_pb2.NameHandlers(session=session, handlers=["h"]))
+    fire_alternating(node, 2)
+    leased = node.lease(session)
+    for namespace in ("shop", "bank"):
+        node.do(command_pb2.RestrictSession(session=session, namespace=namespace))
+    node.machine.commit()
+    node.reopen()
+    assert node.machine.handlers_of(session).names == {"h"}
+    assert not node.want(Acknowledged, ack_command(leased.token, leased.executions)).stale
+    fire_alternating(node, 4)
+    assert namespaces(node, node.lease(session)) == ["shop"] * 2
+
+
 def test_a_sessions_namespace_is_removed_when_the_session_ends(node: Node) -> None:
     node.do(command_pb2.CloseSession(session=session_of(node, "shop")))
     assert not [key for key, _ in node.table("meta") if key.startswith(b"session_namespace")]
