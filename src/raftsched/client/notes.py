@@ -2,6 +2,7 @@
 
 import math
 
+from raftsched import masking
 from raftsched.v1 import worker_pb2
 
 # See Note in worker.proto.
@@ -70,9 +71,9 @@ class Notes:
 
 
 def _truncated(tail: str) -> str:
-    """Returns the output if it fits the limit, or else a truncation notice followed by its last whole lines."""
-    encoded = tail.encode(errors="replace")
-    if len(encoded) <= MAX_OUTPUT_BYTES:
+    """Returns the masked output if it fits the limit, or else a truncation notice and its last whole lines."""
+    encoded = masking.mask(tail).encode(errors="replace")
+    if max(len(tail), len(encoded)) <= MAX_OUTPUT_BYTES:
         return encoded.decode()
     end = encoded[len(_TRUNCATION_NOTICE) - MAX_OUTPUT_BYTES :].decode(errors="ignore")
     # Drop the partial first line, unless it is longer than an eighth of the text, which would lose too much.

@@ -1,4 +1,4 @@
-"""Configures a process's logging: one event per line on standard error, as text or as JSON."""
+"""Configures a process's logging: one event per line on standard error, as text or as JSON, with secrets masked."""
 
 import logging
 import sys
@@ -8,7 +8,14 @@ import structlog
 from structlog.tracebacks import ExceptionDictTransformer
 from structlog.typing import EventDict, Processor, WrappedLogger
 
+from raftsched import masking
+
 LogFormat = Literal["text", "json"]
+
+
+class _MaskingFormatter(structlog.stdlib.ProcessorFormatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return masking.mask(super().format(record))
 
 
 def configure_logging(log_format: LogFormat, level: str, **common: object) -> None:
@@ -51,6 +58,6 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
         # The padding is passed by position, because the parameter's name differs between releases of structlog.
         console = structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=structlog.dev.plain_traceback)
         render = [console]
-    return structlog.stdlib.ProcessorFormatter(
+    return _MaskingFormatter(
         foreign_pre_chain=shared, processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render]
     )

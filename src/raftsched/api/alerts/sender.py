@@ -19,6 +19,7 @@ from http import HTTPStatus
 
 import aiohttp
 
+from raftsched import masking
 from raftsched.api.alerts.mail import SmtpSession
 from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.signing_keys import signing_key
@@ -55,6 +56,11 @@ class Sender:
         self._cluster_id = cluster_id
 
     async def send(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
+        outcome = await self._attempt(channel, delivery)
+        # A mail server's reply may quote the login.
+        return outcome._replace(error=masking.mask(outcome.error))
+
+    async def _attempt(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
         try:
             if channel.url:
                 return await self._post(channel, delivery)

@@ -7,6 +7,7 @@ a request field.
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 
+from raftsched import masking
 from raftsched.model.errors import RaftschedError
 from raftsched.v1 import job_pb2
 from raftsched.version import VERSION
@@ -42,8 +43,8 @@ def status_of(error: RaftschedError) -> status_pb2.Status:
 
 
 def clipped(text: str, max_bytes: int) -> str:
-    """Truncates `text` to at most `max_bytes` of UTF-8. A truncated text ends in an ellipsis."""
-    data = text.encode("utf-8", "replace")
+    """Masks secrets, and truncates `text` to at most `max_bytes` of UTF-8. A truncated text ends in an ellipsis."""
+    data = masking.mask_strong(text).encode("utf-8", "replace")
     if len(data) <= max_bytes:
         return data.decode()
     ellipsis = "…"

@@ -10,6 +10,7 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from raftsched import masking
 from raftsched.api.access.required_roles import METRICS, WHO_AM_I
 from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
@@ -41,6 +42,7 @@ TLS_HANDSHAKE_S = 5.0
 # The grace period for responses that are in flight when the server stops.
 SHUTDOWN_GRACE_S = 0.5
 
+_GRANTS = "/api/grants/"
 _MEMBER_ORIGIN = web.RequestKey("member_origin", str)
 _NOT_READY: dict[int, Callable[[], RaftschedError]] = {
     **ENDS_STREAMS,
@@ -116,7 +118,7 @@ class HttpServer:
             raise
         except Exception:
             error_id = uuid.uuid4().hex
-            log.exception("unexpected error %s in %r", error_id, request.path, extra={"error_id": error_id})
+            log.exception("unexpected error %s in %r", error_id, _logged_path(request), extra={"error_id": error_id})
             return problem_of_error(RaftschedError(f"Internal error {error_id}.")).response()
 
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -159,12 +161,21 @@ async def _openapi(_request: web.Request) -> web.Response:
     return web.Response(body=await asyncio.to_thread(document_bytes), content_type="application/json")
 
 
+def _logged_path(request: web.Request) -> str:
+    """Returns the path without secrets.
+
+    A grant's name is always left out. A caller may have sent the token in its place, and a node knows only the hashes
+    of tokens that it has not generated.
+    """
+    return f"{_GRANTS}{masking.MASK}" if request.path.startswith(_GRANTS) else masking.mask(request.path)
+
+
 def _error_response(request: web.Request, problem: Problem) -> web.Response:
     # The gRPC interceptor logs failed calls, but never sees a request that the HTTP port itself rejects with 401 or
     # 403. Those are therefore logged here at INFO, and all other errors only at DEBUG.
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}
-    access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)
+    access_log.log(level, "%s %.200r %d", request.method, _logged_path(request), problem.status, extra=extra)
     response = problem.response()
     if problem.status == 401:
         response.headers["WWW-Authenticate"] = 'Bearer realm="raftsched"'

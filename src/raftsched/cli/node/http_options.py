@@ -3,6 +3,7 @@
 The HTTP port serves the REST API, the dashboard and the metrics.
 """
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 
 import click
 
+from raftsched import masking
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.text_files import decode_text, read_file
 from raftsched.cli.parsing.values import HomePath, parse_address
@@ -85,7 +87,8 @@ def _host_name(text: str) -> str:
 
 
 def _existing(path: Path) -> Path:
-    if not path.is_file():
+    # Unlike Path.is_file, this does not raise for a name that is too long, such as a key in place of its path.
+    if not os.path.isfile(path):
         raise ValueError(f"there is no file {path}")
     return path
 
@@ -93,16 +96,18 @@ def _existing(path: Path) -> Path:
 def read_token(path: Path) -> str:
     """Returns the token in a file, which must be its only line apart from blank lines and comments ("# text").
 
-    Raises ValueError, whose message never contains the token.
+    Raises ValueError, whose message never contains the token. It has the path only if that names a readable file,
+    in case the user gave the token itself instead of a file name.
     """
     try:
         lines = [line.strip() for line in decode_text(read_file(path, max_mib=1)).splitlines()]
     except ValueError as error:
-        raise ValueError(f"{path}: {error}") from None
+        raise ValueError(f"it must name a readable file: {error}") from None
     token = "\n".join(line for line in lines if line and line.split()[0] != "#")
     if len(token) < MIN_TOKEN_LENGTH or not re.fullmatch(r"[!-~]+", token):
         raise ValueError(
             f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks;"
             " make one with: raftsched certs secret"
         )
+    masking.register("a node's token files", token)
     return token

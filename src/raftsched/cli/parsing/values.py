@@ -99,7 +99,8 @@ def home_path(text: str, directory: Path = Path()) -> Path:
         return directory / text
     expanded = os.path.expanduser(os.path.expandvars(text))
     if expanded.startswith("~") or "$" in expanded:
-        raise ValueError(f"{text!r} names an unknown user or variable; write the full path")
+        # The text is not quoted, because it may be a password that was given in place of its file.
+        raise ValueError("the path names an unknown user or variable; write the full path")
     return directory / expanded
 
 

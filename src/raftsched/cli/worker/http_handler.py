@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 import aiohttp
 
+from raftsched import masking
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.messages.results import MAX_RESULT_BYTES
@@ -29,10 +30,13 @@ _CONNECT_S = 10.0
 class HttpHandler:
     """A handler that posts the payload to `url`. It can be called only inside `connected`.
 
-    `timeout_s` limits the attempts of jobs that have no run timeout.
+    `timeout_s` limits the attempts of jobs that have no run timeout. The secrets in `url` and `headers` are masked in
+    errors, because the application's response may quote them.
     """
 
     def __init__(self, url: str, *, headers: Mapping[str, str], timeout_s: float) -> None:
+        masking.register_url("--http", url)
+        masking.register_headers("--http-header", headers)
         self._url = url
         self._headers = {"User-Agent": f"raftsched/{VERSION}", **headers}
         self._timeout_s = timeout_s

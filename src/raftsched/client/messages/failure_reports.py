@@ -11,6 +11,7 @@ from functools import lru_cache
 from types import CodeType, TracebackType
 from typing import NamedTuple
 
+from raftsched import masking
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, checked_delay
 
 MAX_ERROR_BYTES = 4096
@@ -99,7 +100,8 @@ def _report_of(error: BaseException) -> Report:
     if not isinstance(error, _OWN_CLASSES):
         return Report(describe(error), False, class_names(error))
     if isinstance(error, ReportedFailure):
-        return error.report
+        # A handler process does not know the secrets that the worker has registered.
+        return error.report._replace(error=truncate(error.report.error))
     if isinstance(error, Snooze):
         return Report(truncate(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
     text = describe(error)
@@ -201,7 +203,8 @@ def user_traceback(error: BaseException) -> TracebackType | None:
 
 
 def truncate(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
-    """Truncates the text to `size_bytes` of UTF-8."""
+    """Masks the text's secrets, and then truncates it to `size_bytes` of UTF-8."""
+    text = masking.mask(text)
     if text.isascii():
         return text[:size_bytes]
     # Encoding also replaces characters that UTF-8 cannot represent, such as surrogates from a file name.

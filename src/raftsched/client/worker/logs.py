@@ -10,6 +10,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from raftsched import masking
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
@@ -141,18 +142,23 @@ def _log_failure(log: Callable[..., None], context: Context, error: BaseExceptio
 
 
 def _is_printable(error: BaseException) -> bool:
-    """Whether the error's text can be encoded as UTF-8.
+    """Whether the error's text has no secret, and can be encoded as UTF-8.
 
-    A log file drops a record that cannot be encoded, for example one that quotes a Latin-1 file name.
+    The application's own log handlers mask nothing. A log file drops a record that cannot be encoded, for example one
+    that quotes a Latin-1 file name.
     """
     try:
-        "".join((str(error), *traceback.format_exception(error, limit=0))).encode()
+        text = "".join((str(error), *traceback.format_exception(error, limit=0)))
+        text.encode()
     except Exception:  # noqa: BLE001 - the error's own __str__ may raise anything
         return False
-    return True
+    return masking.mask(text) == text
 
 
 class _FieldsFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return masking.mask(super().format(record))
+
     def formatMessage(self, record: logging.LogRecord) -> str:
         fields = (f"{name}={vars(record)[name]}" for name in ("execution", "job", "handler") if name in vars(record))
         return " ".join((super().formatMessage(record), *fields))

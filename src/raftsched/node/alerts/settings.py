@@ -9,6 +9,7 @@ from urllib.request import getproxies, proxy_bypass
 
 from yarl import URL
 
+from raftsched import masking
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 
@@ -47,6 +48,7 @@ def _parse_proxy(text: str, field_name: str) -> URL:
             raise wrong
     except ValueError:
         raise wrong from None
+    masking.register_url(field_name, str(url))
     return url
 
 
@@ -76,6 +78,7 @@ class SmtpSettings:
             raise OSError(f"alerts.smtp.password_file: {error}") from None
         if not password or not password.isascii():
             raise OSError("alerts.smtp.password_file must hold a password in ASCII")
+        masking.register_login("alerts.smtp.password_file", self.user, password)
         return password
 
     def __post_init__(self) -> None:
@@ -86,6 +89,8 @@ class SmtpSettings:
             raise InvalidField('must be "starttls" or "tls" to send a password', field="alerts.smtp.security")
         if not (self.user + self.password).isascii():
             raise InvalidField("and its password must be ASCII", field="alerts.smtp.user")
+        if self.user:
+            masking.register_login("alerts.smtp.password_file", self.user, self.password)
 
 
 @dataclass(frozen=True, slots=True)

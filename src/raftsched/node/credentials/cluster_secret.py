@@ -5,6 +5,8 @@ Several lines allow a rotation without downtime. Error messages never quote the 
 
 import re
 
+from raftsched import masking
+
 MIN_LENGTH = 32
 # A line with this word also admits nodes that have no secret, so that a running cluster can introduce one.
 NONE = "none"
@@ -22,4 +24,5 @@ def read_secrets(content: bytes) -> tuple[str, ...]:
             )
     if not found:
         raise ValueError(f"holds no secret; {advice}")
+    masking.register("cluster_secret_file", *(line for line in found if line != NONE))
     return tuple(sorted(found, key=lambda line: line == NONE))

@@ -47,7 +47,7 @@ def test_a_file_without_one_usable_token_is_refused(tmp_path: Path, text: str) -
         (PUBLIC + WITH_TLS, "needs a token"),
         (PUBLIC + 'insecure = "false"', "true or false"),
         (WITH_TOKEN + 'read_token_file = "token"', "readers could make changes"),
-        ('read_token_file = "missing"', "missing: No such file"),
+        ('read_token_file = "missing"', "read_token_file is wrong: it must name a readable file: No such file"),
         ('key = "token"', "give both"),
         ('url = "https://example.com/jobs"', "without a path"),
         ('hosts = ["*"]', "not a host name"),

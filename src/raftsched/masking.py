@@ -1,0 +1,178 @@
+"""Masks secrets in the text that leaves a process: log lines, errors, and the captured output of handlers.
+
+Code that reads a secret from a setting registers it here, and code that lets text out calls `mask`, before it truncates
+the text. Access tokens, webhook secrets and private keys are also recognized by their form, without being registered.
+
+A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
+"key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
+
+Only a process's own settings are registered. An API caller who could register text could erase it from the logs.
+"""
+
+import base64
+import html
+import json
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
+
+MASK = "***"
+# A secret of this length is assumed to be unguessable. It is also the minimum length of a token in a node's settings.
+_STRONG_LENGTH = 16
+# Text that may well occur by chance: anything short, a single word, or a number.
+_ORDINARY = re.compile(r".{0,7}|[A-Za-z][a-z]{0,14}|[A-Z]{0,15}|[0-9]{0,15}", re.DOTALL)
+# A path segment such as "send-mail" is probably a route's name, and a queue may have the same name. It is masked only
+# in a path.
+_ROUTE_NAME = re.compile(r"[a-z_.-]{0,19}")
+# Separates a name from its value in a query, a header, JSON or a Python dict. The quotes may be escaped. It
+# does not match before a JSON number, which a mask would turn into invalid JSON.
+_ASSIGNS = r"""(?:\s*[:=]\s*[\\"']*|\\*["']\s*[:,]\s*\[?\\*["'])"""
+_BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
+_PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
+# The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
+# for. Its first group is the secret.
+_FORMS = (
+    ("rst_", re.compile(r"(rst_[0-9a-f]{32,})")),
+    ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
+    (
+        "PRIVATE KEY-----",
+        re.compile(
+            r"(-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+"
+            r"(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*PRIVATE KEY-----)?)"
+        ),
+    ),
+)
+# A setting's earlier values stay masked after a rotation, up to this number of values.
+_VALUES_PER_SETTING = 8
+
+
+class _Spelling(NamedTuple):
+    """One way to write a secret. If `label` is a pattern, the text is masked only where it follows a match."""
+
+    text: str
+    label: str = ""
+
+    def pattern(self) -> re.Pattern[str]:
+        """Returns a pattern whose first group is the secret. After a label, the secret must not begin a longer word."""
+        secret = f"({re.escape(self.text)})"
+        return re.compile(f"(?i:{self.label}){secret}(?![A-Za-z0-9])" if self.label else secret)
+
+
+# For each setting, the spellings of its latest values. Any thread may add or read. There is no lock, which a fork could
+# leave locked: appending to a deque and copying a dict or deque are atomic.
+_registered: dict[str, deque[frozenset[_Spelling]]] = {}
+
+
+def register(setting: str, *secrets: str) -> None:
+    """Registers the secrets that a setting holds now. `setting` is any name that is the same after a rotation."""
+    _add(setting, (spelling for secret in secrets for spelling in _spellings(secret, "Bearer ")))
+
+
+def register_login(setting: str, user: str, password: str) -> None:
+    """Registers a password, with the forms in which HTTP's and SMTP's authentication send it."""
+    _add(setting, _login_spellings(user, password))
+
+
+def register_url(setting: str, url: str) -> None:
+    """Registers every part of a valid URL that may be a key: its login, its path's segments and its query's values."""
+    _add(setting, _url_spellings(url))
+
+
+def register_headers(setting: str, headers: Mapping[str, str]) -> None:
+    """Registers the values of HTTP headers, except for standard headers that never hold a secret, such as Accept."""
+    private = (header for header in headers.items() if not _PUBLIC_HEADER.fullmatch(header[0]))
+    _add(setting, (spelling for header in private for spelling in _header_spellings(*header)))
+
+
+def mask(text: str) -> str:
+    """Returns the text with MASK in place of each secret."""
+    return _masked(text, _found_in(text))
+
+
+def mask_strong(text: str) -> str:
+    """Like `mask`, for a response that may quote the caller's own input. It masks only unguessable secrets.
+
+    Otherwise a caller could test guesses of a weak password, by looking at which of them come back masked.
+    """
+    return _masked(text, [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label])
+
+
+def _found_in(text: str) -> list[_Spelling]:
+    values = (value for latest in tuple(_registered.values()) for value in tuple(latest))
+    return [spelling for value in values for spelling in value if spelling.text in text]
+
+
+def _masked(text: str, found: list[_Spelling]) -> str:
+    patterns = [form for literal, form in _FORMS if literal in text] + [one.pattern() for one in found]
+    if not patterns:
+        return text
+    # Everything is located before anything is replaced, because secrets and labels may overlap.
+    spans = sorted(match.span(1) for pattern in patterns for match in pattern.finditer(text))
+    pieces: list[str] = []
+    position = 0
+    for start, end in spans:
+        if start >= position:
+            pieces += text[position:start], MASK
+        position = max(position, end)
+    return "".join((*pieces, text[position:]))
+
+
+def _add(setting: str, spellings: Iterable[_Spelling]) -> None:
+    latest = _registered.setdefault(setting, deque(maxlen=_VALUES_PER_SETTING))
+    if (value := frozenset(spellings)) and value not in tuple(latest):
+        latest.append(value)
+
+
+def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterator[_Spelling]:
+    """Yields the secret as URLs, JSON, HTML and Python write it. `label` is the pattern that precedes it."""
+    if not secret or any(form.fullmatch(secret) for _, form in _FORMS):
+        return
+    needed_label = label if needs_label or _ORDINARY.fullmatch(secret) else ""
+    in_json, encoded = json.dumps(secret)[1:-1], secret.encode(errors="replace")
+    in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)
+    in_strings = in_json, in_json.replace("/", r"\/"), repr(secret)[1:-1]
+    for text in (secret, secret.lower(), html.escape(secret), *in_urls, *in_strings):
+        yield _Spelling(text, needed_label)
+
+
+def _login_spellings(user: str, password: str) -> Iterator[_Spelling]:
+    # A URL may have a key in place of the user name, and then has no password.
+    yield from _spellings(password, rf"\b{re.escape(user)}:") if password else _spellings(user, "//")
+    for login in (f"{user}:{password}", f"\0{user}\0{password}", password):
+        # aiohttp encodes a login as Latin-1.
+        for encoding in ("utf-8", "latin-1"):
+            yield from _spellings(base64.b64encode(login.encode(encoding, "replace")).decode().rstrip("="), "Basic ")
+
+
+def _url_spellings(url: str) -> Iterator[_Spelling]:
+    parts = urlsplit(url)
+    if parts.username or parts.password:
+        yield from _login_spellings(unquote(parts.username or ""), unquote(parts.password or ""))
+    segments = parts.path.split("/")
+    for index, segment in enumerate(segments):
+        before = "/".join(segments[:index]) or parts.netloc.rpartition("@")[2]
+        for text in (segment, unquote(segment)):
+            label = re.escape(f"{before}/") if _ORDINARY.fullmatch(text) else "/"
+            yield from _spellings(text, label, needs_label=bool(_ROUTE_NAME.fullmatch(text)))
+    for parameter in parts.query.split("&"):
+        name, equals, value = parameter.partition("=")
+        for text in (value, unquote_plus(value)) if equals else (name, unquote_plus(name)):
+            yield from _spellings(text, _label_of(name) if equals else r"[?&]")
+
+
+def _header_spellings(name: str, value: str) -> Iterator[_Spelling]:
+    """Yields the whole value, and the parts that a server may quote alone: a scheme's credentials, and cookies."""
+    yield from _spellings(value, _label_of(name))
+    scheme, _, credentials = value.partition(" ")
+    yield from _spellings(credentials.strip(), rf"\b{re.escape(scheme)} +")
+    for key, part in re.findall(r'([\w-]+)="?([^\s=;,"][^\s;,"]*)', value):
+        yield from _spellings(part, _label_of(key))
+    if scheme.lower() == "basic" and _BASE64.fullmatch(credentials):
+        user, _, password = base64.b64decode(credentials).decode(errors="replace").partition(":")
+        yield from _login_spellings(user, password)
+
+
+def _label_of(name: str) -> str:
+    return rf"\b{re.escape(name)}{_ASSIGNS}"
