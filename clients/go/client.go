@@ -98,6 +98,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
 		var reached peer.Peer
+		token := c.config.tokens.get()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
 		err := node.channel.Invoke(attemptCtx, method, message, response, append(slices.Clip(options), grpc.Peer(&reached))...)
 		cancel()
@@ -115,6 +116,9 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		// This attempt was rejected, but an earlier attempt may still have taken effect.
 		if inDoubt && failure.Reason == "DISKS_NEARLY_FULL" {
 			return outcomeUnknown(failure)
+		}
+		if ctx.Err() == nil && c.config.tokens.hasReplacement(token, failure) {
+			continue
 		}
 		if !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
 			return failure

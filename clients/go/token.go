@@ -2,7 +2,9 @@ package raftsched
 
 import (
 	"cmp"
+	"log/slog"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,14 +20,40 @@ type tokenSource struct {
 }
 
 func newTokenSource(given string) (source *tokenSource, err error) {
-	source = &tokenSource{token: strings.TrimSpace(cmp.Or(given, os.Getenv("RAFTSCHED_TOKEN"))), read: time.Now()}
-	if path := os.Getenv("RAFTSCHED_TOKEN_FILE"); source.token == "" && path != "" {
+	variable, path := tokenVariable(), os.Getenv("RAFTSCHED_TOKEN_FILE")
+	source = &tokenSource{token: strings.TrimSpace(cmp.Or(given, os.Getenv(variable))), read: time.Now()}
+	if source.token == "" && path != "" {
 		source.path = path
 		source.token, err = readToken(path)
 	} else if !isToken(source.token) {
 		err = invalid("Token", "must be ASCII characters without spaces")
+	} else if given == "" && path != "" {
+		if inFile, err := readToken(path); err != nil || inFile != source.token {
+			slog.Warn("RAFTSCHED_TOKEN_FILE is ignored, because " + variable + " is set too; unset one of them")
+		}
 	}
 	return source, err
+}
+
+// tokenVariable returns the name of the variable that holds the access token. In the command of a shell job,
+// RAFTSCHED_TOKEN holds the fencing token instead.
+func tokenVariable() string {
+	_, err := strconv.ParseUint(os.Getenv("RAFTSCHED_TOKEN"), 10, 64)
+	if err == nil && os.Getenv("RAFTSCHED_EXECUTION_ID") != "" {
+		return "RAFTSCHED_ACCESS_TOKEN"
+	}
+	return "RAFTSCHED_TOKEN"
+}
+
+// hasReplacement reports whether failure refuses the token sent, and the file now holds another.
+func (s *tokenSource) hasReplacement(sent string, failure *Error) bool {
+	if failure.Reason != ErrUnauthenticated && failure.Reason != ErrPermissionDenied {
+		return false
+	}
+	s.mu.Lock()
+	s.read = time.Time{}
+	s.mu.Unlock()
+	return s.get() != sent
 }
 
 // get returns the token, and reads its file at most once per second. It keeps the previous token if the file is

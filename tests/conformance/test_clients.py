@@ -75,6 +75,25 @@ async def test_the_token_and_the_caller_come_from_the_environment(sdk: list[str]
     assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == ("Bearer secret", "Zo%C3%AB")
 
 
+async def test_a_shell_job_sends_its_token_file_and_reloads_it_after_a_refusal(sdk: list[str], tmp_path: Path) -> None:
+    file, seen = tmp_path / "token", []
+
+    async def note(context: Any) -> None:
+        seen.append(dict(context.invocation_metadata())["authorization"])
+
+    async def revoke(context: Any) -> None:
+        await note(context)
+        file.write_text("new")
+        await refusal(StatusCode.UNAUTHENTICATED, "UNAUTHENTICATED")(context)
+
+    file.write_text("old")
+    variables = {"RAFTSCHED_TOKEN_FILE": str(file), "RAFTSCHED_TOKEN": "17", "RAFTSCHED_EXECUTION_ID": "4"}
+    async with JobsNode() as node:
+        node.script += [revoke, note]
+        assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [node.address], **variables) == ["1 nightly"]
+    assert seen == ["Bearer old", "Bearer new"]
+
+
 @pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_AUTHORITY"])
 async def test_the_error_names_an_invalid_variable(sdk: list[str], variable: str) -> None:
     assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [unused_address()], **{variable: "nothing"}) == [

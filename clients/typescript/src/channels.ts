@@ -89,6 +89,7 @@ export class Channels {
     for (let attempt = 1; !bestError || performance.now() < deadlineMs; attempt++) {
       signal?.throwIfAborted();
       const node = this.#pick();
+      const token = this.#dialer.token();
       const response = await this.#attempt(
         node,
         method,
@@ -106,6 +107,9 @@ export class Channels {
       this.#observeIndex(BigInt(response.metadata.index ?? 0));
       // This attempt was rejected, but an earlier attempt may still have taken effect.
       if (inDoubt && response.reason === "DISKS_NEARLY_FULL") throw outcomeUnknown(response);
+      // The token file may hold a replacement for a refused token.
+      const isRefusal = response.reason === "UNAUTHENTICATED" || response.reason === "PERMISSION_DENIED";
+      if (isRefusal && this.#dialer.token(true) !== token && performance.now() < deadlineMs) continue;
       if (!isRetryable(response)) throw response;
       const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
       inDoubt ||= requestId !== undefined && (mayHaveArrived || response.reason === "OUTCOME_UNKNOWN");

@@ -4,7 +4,7 @@ import { hostname, userInfo } from "node:os";
 import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
 import { credentialsSource, type Tls } from "./tls.js";
-import { tokenSource } from "./token.js";
+import { type TokenSource, tokenSource } from "./token.js";
 
 /** How to connect to a cluster. Options that are not set are read from the environment. */
 export interface Config {
@@ -43,7 +43,7 @@ export class Dialer {
   /** Returns the current credentials, which are the same object until the TLS files change. */
   readonly credentials: () => ChannelCredentials;
   readonly #caller: string;
-  readonly #token: () => string;
+  readonly token: TokenSource;
 
   constructor({ nodes, token, tls, caller, timeoutMs = 30_000 }: Config) {
     const named = nodes ?? process.env.RAFTSCHED_NODES?.match(/[^\s,]+/g) ?? DEV_NODES;
@@ -54,7 +54,7 @@ export class Dialer {
     this.timeoutMs = checkedMs("timeoutMs", timeoutMs);
     this.credentials = credentialsSource(tls);
     this.#caller = encodeURIComponent(caller || process.env.RAFTSCHED_CALLER || `${userName()}@${hostname()}`);
-    this.#token = tokenSource(token);
+    this.token = tokenSource(token);
   }
 
   /** Returns a new channel to one node. The channel connects at its first call. */
@@ -66,7 +66,7 @@ export class Dialer {
   metadata(): Metadata {
     const metadata = new Metadata();
     metadata.set("raftsched-caller", this.#caller);
-    const token = this.#token();
+    const token = this.token();
     if (token) metadata.set("authorization", `Bearer ${token}`);
     return metadata;
   }

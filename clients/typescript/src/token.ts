@@ -7,15 +7,22 @@ const FILE_VARIABLE = "RAFTSCHED_TOKEN_FILE";
 const READ_EVERY_MS = 1_000;
 const TOKEN = /^[!-~]*$/;
 
-export function tokenSource(given: string | undefined): () => string {
-  let token = (given ?? process.env.RAFTSCHED_TOKEN ?? "").trim();
+/** Returns the current token. It reads the token file at most once a second, or at once with `reload`. */
+export type TokenSource = (reload?: boolean) => string;
+
+export function tokenSource(given: string | undefined): TokenSource {
+  const variable = tokenVariable();
+  let token = (given ?? process.env[variable] ?? "").trim();
   if (!TOKEN.test(token)) throw invalid("token", "must be ASCII characters without spaces");
   const path = process.env[FILE_VARIABLE];
+  if (token && given === undefined && path && !holdsToken(path, token)) {
+    process.emitWarning(`${FILE_VARIABLE} is ignored, because ${variable} is set too; unset one of them`);
+  }
   if (token || given !== undefined || !path) return () => token;
   token = readToken(path);
   let readMs = performance.now();
-  return () => {
-    if (performance.now() - readMs < READ_EVERY_MS) return token;
+  return (reload = false) => {
+    if (!reload && performance.now() - readMs < READ_EVERY_MS) return token;
     readMs = performance.now();
     try {
       token = readToken(path);
@@ -24,6 +31,20 @@ export function tokenSource(given: string | undefined): () => string {
     }
     return token;
   };
+}
+
+/** Names the variable with the access token. In a shell job's command, RAFTSCHED_TOKEN holds the fencing token. */
+function tokenVariable(): string {
+  const isFencingToken = process.env.RAFTSCHED_EXECUTION_ID && /^\d{1,20}$/.test(process.env.RAFTSCHED_TOKEN ?? "");
+  return isFencingToken ? "RAFTSCHED_ACCESS_TOKEN" : "RAFTSCHED_TOKEN";
+}
+
+function holdsToken(path: string, token: string): boolean {
+  try {
+    return readToken(path) === token;
+  } catch {
+    return false;
+  }
 }
 
 /**

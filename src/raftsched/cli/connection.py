@@ -16,12 +16,12 @@ from typing import Any, TypeVar
 import click
 import grpc
 
-from raftsched.cli.parsing import scope
+from raftsched.cli.parsing import input_warnings, scope
 from raftsched.cli.parsing.values import ADDRESS, DURATION, NON_EMPTY, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.client import SyncClient
 from raftsched.client.errors import InvalidField
-from raftsched.client.transport import failover
+from raftsched.client.transport import failover, token
 from raftsched.client.transport.addresses import DEFAULT_NODES
 from raftsched.client.transport.tls import TlsFiles
 
@@ -74,18 +74,27 @@ class Connection:
             yield client
 
 
+class _QueuedWarnings(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        input_warnings.warn(record.getMessage())
+
+
 @contextmanager
 def warnings_shown(*, as_json: bool) -> Iterator[None]:
-    """Prints the SDK's warnings about unreachable nodes on standard error.
+    """Prints the SDK's warnings about unreachable nodes and an ignored token file on standard error.
 
-    With `as_json` they are suppressed, because standard error may then contain only the JSON error document.
+    With `as_json`, a command that fails may print only the JSON error document there. The former warnings are then
+    suppressed, and the latter waits until the command has succeeded.
     """
     handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
+    about_token = _QueuedWarnings() if as_json else handler
     failover.logger.addHandler(handler)
+    token.logger.addHandler(about_token)
     try:
         yield
     finally:
         failover.logger.removeHandler(handler)
+        token.logger.removeHandler(about_token)
 
 
 def connection_options(function: F, *, envvar: str | None = None) -> F:

@@ -12,6 +12,7 @@ from typing import Any
 
 from raftsched.cli.worker.shell_process import UserRefused, account_for, run_command
 from raftsched.client import Context, PlainFailure
+from raftsched.client.transport.token import SHELL_JOB_VARIABLE
 
 SHELL_HANDLER = "shell.run"
 
@@ -71,6 +72,9 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
         "RAFTSCHED_TOKEN": str(context.token),
         "RAFTSCHED_IDEMPOTENCY_KEY": context.idempotency_key,
     }
+    # RAFTSCHED_TOKEN is taken by the fencing token, so the job's access token moves to where the SDKs then look for it.
+    if access_token := shell.env.get("RAFTSCHED_TOKEN"):
+        environment[SHELL_JOB_VARIABLE] = access_token
     notes, decode = context.open_notes(), codecs.getincrementaldecoder("utf-8")("replace").decode
     notes.keeps_output_on_success = True
     try:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import cast
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import JobNotFound, RaftschedError, Unavailable
+from raftsched.client.errors import JobNotFound, PermissionDenied, RaftschedError, Unauthenticated, Unavailable
 from raftsched.client.events import EventBatch, EventType
 from raftsched.client.messages.fields import assign, build, extend, member_name
 from raftsched.client.messages.names import id_of
@@ -116,6 +116,7 @@ async def _next_batch(stream: _Stream) -> event_pb2.WatchEventsResponse | None:
     try:
         return await stream.read(_SILENCE_S)
     except RaftschedError as error:
-        if error.retryable:
+        # A revoked token may have a replacement in the token file. If it has none, reopening raises the refusal.
+        if error.retryable or isinstance(error, Unauthenticated | PermissionDenied):
             return None
         raise

@@ -32,14 +32,14 @@ class Target:
         self.credentials: grpc.ChannelCredentials | PemFiles | Plaintext
         self.credentials = credentials or files_from_environment(PemFiles) or Plaintext()
         self._caller = caller_metadata(caller)
-        self._token = TokenSource(token)
+        self.token = TokenSource(token)
         self.addresses = checked_addresses(addresses)
         # The highest Raft index in any response so far.
         self.highest_index = 0
 
     def metadata(self) -> Metadata:
         """Returns the headers of a call."""
-        return (*self._caller, *self._token.metadata(), *tracing.trace_headers().items())
+        return (*self._caller, *self.token.metadata(), *tracing.trace_headers().items())
 
     @cached_property
     def needs_grpc(self) -> bool:

@@ -1,61 +1,100 @@
 """Loads the bearer token with which a client or a worker authenticates to the nodes."""
 
+import contextlib
+import logging
 import os
 import re
 import time
+from functools import lru_cache
 from pathlib import Path
 
-from raftsched.client.errors import InvalidField
+from raftsched import masking
+from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated
 
+logger = logging.getLogger(__name__)
+
+# In the command of a shell job, RAFTSCHED_TOKEN holds the fencing token, and this variable takes its place.
+SHELL_JOB_VARIABLE = "RAFTSCHED_ACCESS_TOKEN"
 _READ_EVERY_S = 1.0
 _FILE_MAX_BYTES = 1 << 16
+
+_Header = tuple[tuple[str, str], ...]
 
 
 class TokenSource:
     """Provides the token for each call. Raises InvalidField for a malformed token or an unreadable file.
 
     If `token` is None, the token comes from RAFTSCHED_TOKEN, or else from the file RAFTSCHED_TOKEN_FILE. The file is
-    reread at most once a second, so the token can be rotated without a restart.
+    reread once a second and after each refusal, so the token can be rotated without a restart or a failed call.
     """
 
     def __init__(self, token: str | None = None) -> None:
         self._path = ""
         self._read_s = time.monotonic()
+        variable, path = _token_variable(), os.environ.get("RAFTSCHED_TOKEN_FILE", "")
+        # `latest` is the metadata of the token that was read last.
         if token is not None:
-            self._metadata = _metadata(token, "token")
-        elif text := os.environ.get("RAFTSCHED_TOKEN", "").strip():
-            self._metadata = _metadata(text, "RAFTSCHED_TOKEN")
+            self.latest = _metadata(token, "token")
+        elif text := os.environ.get(variable, "").strip():
+            self.latest = _metadata(text, variable)
+            if path:
+                _warn_if_overridden(path, variable, self.latest)
         else:
-            self._path = os.environ.get("RAFTSCHED_TOKEN_FILE", "")
-            self._metadata = self._read() if self._path else ()
+            self._path = path
+            self.latest = _read(path) if path else ()
 
-    def metadata(self) -> tuple[tuple[str, str], ...]:
+    def metadata(self) -> _Header:
         """Returns the gRPC metadata for a call; empty if there is no token."""
         if self._path and time.monotonic() - self._read_s >= _READ_EVERY_S:
-            self._read_s = time.monotonic()
-            try:
-                self._metadata = self._read()
-            except InvalidField:
-                # The token file is unreadable or invalid, probably because it is being replaced. Keep using the last
-                # token until the next read.
-                return self._metadata
-        return self._metadata
+            self._reload()
+        return self.latest
 
-    def _read(self) -> tuple[tuple[str, str], ...]:
-        field = "RAFTSCHED_TOKEN_FILE"
-        try:
-            with Path(self._path).expanduser().open(encoding="utf-8-sig", errors="replace") as file:
-                lines = [line.split() for line in file.read(_FILE_MAX_BYTES).splitlines()]
-        except OSError as error:
-            # The message omits the path, because it may really be a token that was put into the wrong variable.
-            raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
-        words = [word for line in lines if line[:1] != ["#"] for word in line]
-        if len(words) != 1:
-            raise InvalidField("must name a file that holds one token and nothing else", field=field)
-        return _metadata(words[0], field)
+    def has_replacement(self, sent: _Header, error: RaftschedError) -> bool:
+        """Whether `error` refuses the token `sent`, and the file now holds another, with which a retry may succeed."""
+        if not self._path or not isinstance(error, Unauthenticated | PermissionDenied):
+            return False
+        self._reload()
+        return self.latest != sent
+
+    def _reload(self) -> None:
+        self._read_s = time.monotonic()
+        # A file that is unreadable or invalid is probably being replaced. The last token stays in use until the next
+        # read.
+        with contextlib.suppress(InvalidField):
+            self.latest = _read(self._path)
 
 
-def _metadata(token: str, field: str) -> tuple[tuple[str, str], ...]:
+def _token_variable() -> str:
+    """Returns the name of the variable that holds the access token."""
+    is_number = re.fullmatch(r"[0-9]{1,20}", os.environ.get("RAFTSCHED_TOKEN", ""))
+    return SHELL_JOB_VARIABLE if is_number and os.environ.get("RAFTSCHED_EXECUTION_ID") else "RAFTSCHED_TOKEN"
+
+
+@lru_cache(maxsize=1)
+def _warn_if_overridden(path: str, variable: str, used: _Header) -> None:
+    """Warns unless the file holds the same token as the variable. The cache keeps further clients from repeating it."""
+    with contextlib.suppress(InvalidField):
+        if _read(path) == used:
+            return
+    logger.warning("RAFTSCHED_TOKEN_FILE is ignored, because %s is set too; unset one of them", variable)
+
+
+def _read(path: str) -> _Header:
+    field = "RAFTSCHED_TOKEN_FILE"
+    try:
+        with Path(os.path.expanduser(path)).open(encoding="utf-8-sig", errors="replace") as file:
+            lines = [line.split() for line in file.read(_FILE_MAX_BYTES).splitlines()]
+    except OSError as error:
+        # The message omits the path, because it may really be a token that was put into the wrong variable.
+        raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
+    words = [word for line in lines if line[:1] != ["#"] for word in line]
+    if len(words) != 1:
+        raise InvalidField("must name a file that holds one token and nothing else", field=field)
+    return _metadata(words[0], field)
+
+
+def _metadata(token: str, field: str) -> _Header:
     if not isinstance(token, str) or not re.fullmatch(r"[!-~]{0,4096}", token := token.strip()):
         raise InvalidField("must hold a token: ASCII characters without spaces", field=field)
+    masking.register(field, token)
     return (("authorization", f"Bearer {token}"),) if token else ()
