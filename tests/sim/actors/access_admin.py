@@ -27,7 +27,7 @@ class AccessAdmin:
         self._asked = 0
         # The index of each confirmed revocation, by the token's name. Only a replacement uses a name again.
         self._revoked: dict[str, int] = {}
-        # The names that a replacement was sent for. One that arrives after the revocation creates the grant anew.
+        # The names that a replacement was sent for. One that arrives after the revocation creates a new grant.
         self._replaced: set[str] = set()
         # The hash of every token that was sent, in hexadecimal.
         self._hashes: list[str] = []
