@@ -90,7 +90,8 @@ async def test_access_control_from_enabling_it_to_recovering_a_lost_admin_token(
         with pytest.raises(Unauthenticated):
             await late.who_am_i(linearizable=True)
 
-    restore(tmp_path / "last.backup", restored := Path(mkdtemp(dir=tmp_path)), Identity(node_id=1, cluster_id="new"))
+    restored, owner = Path(mkdtemp(dir=tmp_path)), Identity(node_id=1, cluster_id="new")
+    assert restore(tmp_path / "last.backup", restored, owner).access_mode == access_pb2.ACCESS_MODE_ENFORCE
     with closing(Machine(Store(restored / "state"), node_id=1)) as machine:
         assert (machine.access.mode, "late" in machine.access.by_name) == (access_pb2.ACCESS_MODE_ENFORCE, True)
 
@@ -132,7 +133,8 @@ async def switch_on_under_load(nodes: list[str], tokens: dict[str, str]) -> None
             await wait_for_length(ran, len(created))
             noted = (await run_json_command(nodes, "auth observe"))["refusals"]
             assert [(one["caller"]["name"], one["call"]) for one in noted] == [("old-script", "CreateJob")]
-            await run_json_command(nodes, "auth enforce")
+            gaps = (await run_json_command(nodes, "auth enforce"))["gaps"]
+            assert "PEER_PORT" in [gap["kind"] for gap in gaps]
             await wait_for_length(ran, len(created) + 10)
             stop.set()
             await creating

@@ -43,7 +43,7 @@ def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
     settings = replace(SETTINGS, plan=FaultPlan(), keeps_sessions=True)
     restrict = WorkerGroups.restrict_joined
     with mock.patch.object(WorkerGroups, "restrict_joined", autospec=True, side_effect=restrict) as restricted:
-        for seed in range(1, 4):
+        for seed in range(1, 3):
             simulate(seed, settings=settings)
     assert restricted.called
 

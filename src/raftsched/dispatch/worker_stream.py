@@ -175,12 +175,13 @@ class WorkerStream:
         self.send_queue.put_nowait(None)
 
     async def hello(
-        self, message: worker_pb2.WorkerMessage, grant: Grant | None = None, *, may_adopt: bool = False
+        self, message: worker_pb2.WorkerMessage, grant: Grant | None = None, *, adopts_until_ms: float = 0
     ) -> bool:
         """Handles the first message, which opens or joins a session.
 
-        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it. With
-        `may_adopt`, a session without a namespace is first restricted to that of `grant`, and keeps its leases.
+        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it. A session
+        without a namespace that was opened by `adopts_until_ms` is first restricted to the namespace of `grant`, and
+        keeps its leases.
         """
         self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
@@ -191,8 +192,8 @@ class WorkerStream:
             raise WrongCluster(field="hello.cluster_id", this_cluster=self._settings.cluster_id)
         if hello.session:
             exists = await self._core.session_exists(hello.session)
-            if exists and may_adopt:
-                await self._adopt(hello.session, hello.queues)
+            if exists:
+                await self._adopt(hello.session, hello.queues, adopts_until_ms)
             if not exists or not self._may_join(hello.session, hello.queues):
                 lost = worker_pb2.SessionLost(reason="the session is unknown or has expired")
                 self.send(worker_pb2.ServerMessage(session_lost=lost))
@@ -238,11 +239,14 @@ class WorkerStream:
         # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
         return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
-    async def _adopt(self, session: int, queues: Sequence[str]) -> None:
+    async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
         """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
         if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.LEVEL_4:
             return
-        if self._core.machine.handlers_of(session).namespace or not self._covers_queues(grant, session, queues):
+        machine = self._core.machine
+        if (row := machine.sessions.get(session)) is None or row.opened_ms > until_ms:
+            return
+        if machine.handlers_of(session).namespace or not self._covers_queues(grant, session, queues):
             return
         restrict = command_pb2.RestrictSession(session=session, namespace=grant.namespace)
         if isinstance(result := await self._core.submit(command_pb2.Command(restrict_session=restrict)), Rejected):

@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.results import Result
 from raftsched.v1.access_pb2 import ROLE_WORKER, Grant
-from tests.unit.api.support import LocalCore
+from tests.unit.api.support import START_MS, LocalCore
 from tests.unit.dispatch.stream_support import SETTINGS, LoopOnlyCore, hello
 
 
@@ -26,21 +26,21 @@ class CoreWithState(LoopOnlyCore):
 
 
 @pytest.mark.parametrize(
-    ("level", "may_adopt", "queues", "joins"),
+    ("level", "until_ms", "queues", "joins"),
     [
-        (levels.LEVEL_4, True, ("default",), True),
-        (levels.LEVEL_4, False, ("default",), False),
-        (levels.LEVEL_4, True, ("default", "shell"), False),
-        (levels.LEVEL_3, True, ("default",), False),
+        (levels.LEVEL_4, START_MS, ("default",), True),
+        (levels.LEVEL_4, START_MS - 1, ("default",), False),
+        (levels.LEVEL_4, START_MS, ("default", "shell"), False),
+        (levels.LEVEL_3, START_MS, ("default",), False),
     ],
 )
 async def test_a_session_is_restricted_only_if_the_stream_then_joins_it(
-    tmp_path: Path, level: int, may_adopt: bool, queues: tuple[str, ...], joins: bool
+    tmp_path: Path, level: int, until_ms: int, queues: tuple[str, ...], joins: bool
 ) -> None:
     local = LocalCore(tmp_path, level=level)
     with closing(local.machine):
         session = local.open_session(queues=queues)
         stream = WorkerStream(CoreWithState(local), WorkerHub(), SETTINGS)
         grant = Grant(role=ROLE_WORKER, namespace="shop", queues=["default"])
-        assert await stream.hello(hello(session), grant, may_adopt=may_adopt) == joins
+        assert await stream.hello(hello(session), grant, adopts_until_ms=until_ms) == joins
         assert local.machine.handlers_of(session).namespace == ("shop" if joins else "")

@@ -15,6 +15,7 @@ from raftsched.state.queries.feed import check_position
 from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import backup_chunks, describe
+from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
 
 OWNER = Identity("new", 1)
 NODES = [command_pb2.Member(node=number, address=f"old:{number}", voter=True) for number in (1, 2, 3)]

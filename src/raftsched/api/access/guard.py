@@ -8,6 +8,7 @@ refusal and each change to a request or a response. Open streams are authorized 
 
 import asyncio
 import copy
+import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -201,7 +202,8 @@ class Guard:
         # Each open stream, with the function that ends it.
         self._streams: dict[Call, Callable[[RaftschedError], None]] = {}
         self._reviews: set[asyncio.Task[None]] = set()
-        # When this node saw the cluster's mode become ENFORCE: None in any other mode, and 0 if it was so at the start.
+        # The replicated time at which the cluster's mode became ENFORCE. It is None in any other mode, and 0 if the
+        # mode was ENFORCE at this node's start.
         self._enforced_ms: int | None = 0
 
     def start(self) -> None:
@@ -219,15 +221,22 @@ class Guard:
     def knows_tokens(self) -> bool:
         return bool(self.node_grants or self._core.machine.access.by_name)
 
-    def was_open_within(self, span_ms: int) -> bool:
-        """Whether this node has admitted callers without a role at any time in the last `span_ms`."""
-        return not self.enforces and (self._enforced_ms is None or self.now_ms() - self._enforced_ms <= span_ms)
+    def open_until_ms(self, within_ms: int) -> float:
+        """Returns the replicated time until which this node admitted callers without a role.
+
+        That is infinity if it still does, and 0 if it has not done so in the last `within_ms`.
+        """
+        if self.enforces:
+            return 0
+        if self._enforced_ms is None or self._core.machine.access.mode != ACCESS_MODE_ENFORCE:
+            return math.inf
+        return self._enforced_ms if self.now_ms() - self._enforced_ms <= within_ms else 0
 
     def _note_mode(self) -> None:
         if self._core.machine.access.mode != ACCESS_MODE_ENFORCE:
             self._enforced_ms = None
         elif self._enforced_ms is None:
-            self._enforced_ms = self.now_ms()
+            self._enforced_ms = self._core.machine.now_ms
 
     def now_ms(self) -> int:
         try:

@@ -150,13 +150,6 @@ def _check_queue(grant: Grant, queue: str) -> None:
         )
 
 
-def _meaning_of_empty(message: Any, inherited: str) -> str:
-    """Returns the namespace that a message selects if it names none, or "" for all namespaces."""
-    kind = message.DESCRIPTOR.name
-    names_one_job = kind == "AuditFilter" and message.job_name
-    return "" if _EMPTY_MEANS_ALL.fullmatch(kind) and not names_one_job else inherited
-
-
 class _RequestCheck:
     """Checks one request in two steps.
 
@@ -189,12 +182,7 @@ class _RequestCheck:
         has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
         kind = message.DESCRIPTOR.name
         if has_namespace:
-            # An id determines its namespace, and so does the job that an update names.
-            is_implied = any(getattr(message, name) for name in ids) or (kind, self._name) == (
-                "Job",
-                "UpdateJobRequest",
-            )
-            self._resolve_namespace(message, self._namespace if is_implied else _meaning_of_empty(message, inherited))
+            self._resolve_namespace(message, self._meaning_of_empty(message, ids, inherited))
             inherited = message.namespace or inherited
         if kind == "BulkAction":
             self._restrict_bulk_filter(message)
@@ -216,6 +204,18 @@ class _RequestCheck:
                     self.visit(item, inherited, f"{path}{name}[{place}].")
             elif name in _CHECKED_IF_UNSET or message.HasField(name):
                 self.visit(value, inherited, f"{path}{name}.")
+
+    def _meaning_of_empty(self, message: Any, id_fields: Iterable[str], inherited: str) -> str:
+        """Returns the namespace that a message selects if it names none, or "" for all namespaces.
+
+        An update, and a filter with an id, concern one resource. `check` refuses it if it is in another namespace.
+        """
+        kind = message.DESCRIPTOR.name
+        if kind == "Job" and self._name == "UpdateJobRequest":
+            return self._namespace
+        if not _EMPTY_MEANS_ALL.fullmatch(kind) or (kind == "AuditFilter" and message.job_name):
+            return inherited
+        return self._namespace if any(getattr(message, name) for name in id_fields) else ""
 
     def _resolve_namespace(self, message: Any, if_empty: str) -> None:
         """`if_empty` is the namespace that an empty field would select without the grant, or "" for all."""

@@ -111,10 +111,10 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         if (call := call_of(context)) is not None:
             await call.guard.authorize(call, first)
         grant = call.identity.grant if call else None
-        # A session that was opened without a token outlives the switch to ENFORCE by at most its TTL. Only until then
-        # may a namespace's token adopt a session without a namespace. Later, such a session belongs to a wider grant.
-        may_adopt = call is not None and call.guard.was_open_within(self._settings.session_ttl_ms)
-        if not await stream.hello(first, grant, may_adopt=may_adopt):
+        # A namespace's token may adopt only a session that can have been opened without a token. Such a session
+        # predates the switch to ENFORCE, and outlives it by at most its TTL. Any other belongs to a wider grant.
+        adopts_until_ms = call.guard.open_until_ms(self._settings.session_ttl_ms) if call else 0
+        if not await stream.hello(first, grant, adopts_until_ms=adopts_until_ms):
             # The session has ended. Block until cancelled: the writer closes the stream after it has notified the
             # worker.
             await asyncio.Event().wait()

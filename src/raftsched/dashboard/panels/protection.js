@@ -22,7 +22,10 @@ const CALLERS = {
 function portCell(node, port) {
   if (!port) return h("span.muted", {}, node.client ? "Off" : "Unknown");
   const encryption = port.encrypted ? "Encrypted" : "Unencrypted";
-  return twoLines(CALLERS[port.callers ?? ""] ?? "Unknown", port.loopback ? `${encryption}, loopback only` : encryption);
+  return twoLines(
+    CALLERS[port.callers ?? ""] ?? "Unknown",
+    port.loopback ? `${encryption}, loopback only` : encryption,
+  );
 }
 
 /** @param {Protection} protection */
@@ -40,6 +43,8 @@ export function protectionCard({ status: verdict, summary, nodes, gaps }) {
         ["HTTP port", (node) => portCell(node, node.http)],
       ]),
     ),
-    shown.map((gap) => notice(gap.warning ? "warn" : "plain", gap.summary, [gap.next_step, h("br", {}), code(gap.command)])),
+    shown.map((gap) =>
+      notice(gap.warning ? "warn" : "plain", gap.summary, [gap.next_step, h("br", {}), code(gap.command)]),
+    ),
   ];
 }

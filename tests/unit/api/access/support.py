@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.client import AccessMode, Calendar, Client, JobSpec, Node, Role
-from raftsched.v1 import alert_pb2, alert_pb2_grpc, bulk_pb2, bulk_pb2_grpc
+from raftsched.v1 import alert_pb2, alert_pb2_grpc, bulk_pb2, bulk_pb2_grpc, event_pb2, event_pb2_grpc
 from tests.unit.api.support import START_MS, Api, running_api
+from tests.waiting import DEADLINE_S
 
 NOW = datetime.fromtimestamp(START_MS / 1000, UTC)
 
@@ -39,6 +40,16 @@ class Teams:
 
 def bearer(token: str) -> tuple[tuple[str, str], ...]:
     return (("authorization", f"Bearer {token}"),)
+
+
+async def watching(api: Api, token: str) -> Any:
+    """Opens an event stream, and waits until it has started."""
+    request = event_pb2.WatchEventsRequest()
+    stream = event_pb2_grpc.EventServiceStub(api.channel).WatchEvents(
+        request, metadata=bearer(token), timeout=DEADLINE_S
+    )
+    await stream.read()
+    return stream
 
 
 @asynccontextmanager

@@ -131,10 +131,11 @@ async def test_a_namespace_admin_cannot_grant_more_streams_than_it_has(teams: Te
 
 
 def test_a_token_with_a_persons_name_does_not_use_up_that_persons_limits() -> None:
-    quotas, grant = Quotas(), access_pb2.Grant(calls_per_s=1)
+    quotas, grant = Quotas(), access_pb2.Grant(calls_per_s=1, streams=1)
     token = audit_pb2.Caller(name="ann", proof="CALLER_PROOF_TOKEN")
     person = audit_pb2.Caller(name="ann", proof="CALLER_PROOF_PROXY")
-    with quotas.stream(token, 1), quotas.stream(person, 1):
+    with quotas.stream(token), quotas.stream(person):
+        quotas.check_streams(person, grant)
         quotas.count_call(token, grant, 0)
         quotas.count_call(person, grant, 0)
     with pytest.raises(TooManyRequests):

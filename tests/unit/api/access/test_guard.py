@@ -26,23 +26,13 @@ from raftsched.client import (
 from raftsched.model import errors, levels
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
-from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
-from tests.unit.api.access.support import Teams, bearer
+from raftsched.v1 import cluster_pb2, job_pb2
+from tests.unit.api.access.support import Teams, bearer, watching
 from tests.unit.api.http.support import NIGHTLY, read_response, serving_http
 from tests.unit.api.support import Api, another_node, refused, running_api
 from tests.waiting import DEADLINE_S
 
 FILE_TOKEN = "f" * 32
-
-
-async def watching(api: Api, token: str) -> Any:
-    """Opens an event stream, and waits until it has started."""
-    request = event_pb2.WatchEventsRequest()
-    stream = event_pb2_grpc.EventServiceStub(api.channel).WatchEvents(
-        request, metadata=bearer(token), timeout=DEADLINE_S
-    )
-    await stream.read()
-    return stream
 
 
 async def end_of(stream: Any) -> str:

@@ -6,8 +6,7 @@ import pytest
 
 from raftsched.client import AccessMode, GrantKind, Role
 from raftsched.v1 import access_pb2, access_pb2_grpc, cluster_pb2, job_pb2
-from tests.unit.api.access.support import Teams, bearer
-from tests.unit.api.access.test_guard import watching
+from tests.unit.api.access.support import Teams, bearer, watching
 
 
 async def recorded(teams: Teams) -> dict[tuple[str, str], str]:
@@ -74,6 +73,6 @@ async def test_only_an_admin_of_all_namespaces_sees_the_protection(teams: Teams,
 async def test_the_guard_knows_how_long_ago_the_node_was_open(teams: Teams) -> None:
     guard = teams.api.server.guard
     await teams.admin.who_am_i()
-    assert guard.was_open_within(10_000)
+    assert guard.open_until_ms(10_000) == teams.api.core.now_ms
     teams.api.core.now_ms += 10_001
-    assert not guard.was_open_within(10_000)
+    assert guard.open_until_ms(10_000) == 0

@@ -10,25 +10,9 @@ from raftsched.api.cluster.protection import assess, warnings_of
 from raftsched.client import PortCallers, Protection
 from raftsched.client.messages.decoding import from_message
 from raftsched.dispatch.cluster_view import PeerView
-from raftsched.node.auth_settings import AuthSettings
-from raftsched.node.config import NodeConfig, TlsFiles
-from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.http_settings import HttpSettings
-from raftsched.node.own_ports import own_ports
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OBSERVE, ACCESS_MODE_OPEN
-
-MUTUAL_TLS = TlsFiles(Path(), Path(), Path())
-TLS = replace(MUTUAL_TLS, require_client_certificate=False)
-ENFORCES = AuthSettings(enforce=True)
-SECRET = CredentialStatus(has_secret=True, requires_secret=True)
-OPTIONAL_SECRET = CredentialStatus(has_secret=True)
-NO_SECRET = CredentialStatus()
-
-
-def member(number: int, secret: CredentialStatus = NO_SECRET, host: str = "0.0.0.0", **settings: Any) -> PeerView:
-    address = f"10.0.0.{number}:7100"
-    config = NodeConfig(number, Path(), f"{host}:7100", {number: address}, **settings)
-    return PeerView(number, address, True, 0, ports=own_ports(config, secret))
+from tests.unit.api.cluster.members import ENFORCES, MUTUAL_TLS, OPTIONAL_SECRET, SECRET, TLS, member
 
 
 def protection(*nodes: PeerView, mode: int = ACCESS_MODE_OPEN, has_admin: bool = True) -> Protection:

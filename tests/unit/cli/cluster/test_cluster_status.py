@@ -11,7 +11,7 @@ from raftsched.api.cluster.protection import assess, warnings_of
 from raftsched.cli.main import main
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
-from tests.unit.api.cluster.test_protection import ENFORCES, SECRET, member
+from tests.unit.api.cluster.members import ENFORCES, SECRET, member
 from tests.unit.cli.fake_node import FakeNode
 
 DEAD_LETTERS = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, message="many dead letters")
