@@ -7,11 +7,12 @@ import ssl
 import sys
 from contextlib import closing
 from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
 from raftsched.cli.local.processes import free_ports
-from raftsched.client import NO_TLS, NodeHealth, SyncClient, TlsFiles, Unavailable
+from raftsched.client import NO_TLS, NodeHealth, Role, SyncClient, TlsFiles, Unavailable
 from raftsched.node import config
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE, split_address
 from tests.certificates import Certs, der_of, variables_of
@@ -122,6 +123,33 @@ def test_nodes_with_a_secret_serve_clients_that_have_only_the_ca_certificate(tmp
     files = [file for file in cluster.directory.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
     assert len(files) > 4
     assert not [file for file in files if secret.encode() in file.read_bytes()]
+
+
+@pytest.mark.soak
+def test_the_status_the_metric_and_the_alarm_name_a_refused_file(tmp_path: Path) -> None:
+    certs = Certs(tmp_path / "certs")
+    own, stranger = certs.node(), Certs(tmp_path / "other").node()
+    client_files, good = certs.issue("client"), own.authority.read_bytes()
+    files = copy_to_machine(own, tmp_path / "1")
+    credentials = TlsFiles(certs.authority, client_files.certificate, client_files.key)
+    with closing(
+        Cluster(tmp_path / "cluster", nodes=1, machines={1: Machine(environment=variables_of(files))})
+    ) as cluster:
+        cluster.nodes[1].start()
+        with SyncClient([cluster.addresses[1]], credentials=credentials, timeout_s=DEADLINE_S) as client:
+            client.status()
+            files.authority.write_bytes(stranger.authority.read_bytes())
+            (alarm,) = until(lambda: list(client.alerts()), "the alarm is raised")
+            assert (alarm.kind, str(files.authority) in alarm.message) == ("CREDENTIAL_UNUSABLE", True)
+            assert [one for one in client.status().warnings if str(files.authority) in one]
+            url = f"http://127.0.0.1:{split_address(cluster.addresses[1])[1] + HTTP_PORT_DISTANCE}/metrics"
+            request = Request(url, headers={"Authorization": f"Bearer {client.create_token('m', Role.VIEWER).token}"})
+            with build_opener(ProxyHandler({})).open(request, timeout=DEADLINE_S) as response:
+                (line,) = (one for one in response if one.startswith(b"raftsched_credential_unusable"))
+            assert f'file="{files.authority}"'.encode() in line
+            assert b'cause="issuer"' in line
+            files.authority.write_bytes(good)
+            until(lambda: not list(client.alerts()), "the alarm is resolved")
 
 
 SENDER = """

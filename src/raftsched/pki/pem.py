@@ -132,7 +132,7 @@ def _blocks(content: bytes, kind: str) -> list[bytes]:
 def reason_of(error: Exception) -> str:
     """Returns an error's text without the position in Python's source that `ssl` adds."""
     reason = getattr(error, "verify_message", None) or getattr(error, "reason", None)
-    return reason or ("a PEM block is damaged" if isinstance(error, ssl.SSLError) else str(error))
+    return reason or ("a PEM block is corrupt" if isinstance(error, ssl.SSLError) else str(error))
 
 
 def trust(context: ssl.SSLContext, certificates: bytes) -> None:

@@ -47,7 +47,7 @@ def check_grpc(tls: NodeTls, own_host: str) -> None:
         try:
             calling = grpc.ssl_channel_credentials(roots, caller_key, caller)
             with grpc.secure_channel(f"ipv4:127.0.0.1:{port}", calling, options) as channel:
-                channel.unary_unary("/raftsched.Rehearsal/Call")(b"", timeout=_TIMEOUT_S)
+                channel.unary_unary("/raftsched.Rehearsal/Call", None, None)(b"", timeout=_TIMEOUT_S)
         except grpc.RpcError as error:
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise TimeoutError("the handshake with gRPC timed out") from None

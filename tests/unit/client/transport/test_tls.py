@@ -73,19 +73,19 @@ async def test_a_caller_whose_own_certificate_is_refused_says_why(
     credentials = Credentials(NodeConfig(1, tmp_path, "127.0.0.1:7100", {1: "127.0.0.1:7100"}, tls=node))
     core = LocalCore(tmp_path)
     server = ApiServer(core, listen="127.0.0.1:0", credentials=grpc_credentials(credentials))
-    told, files = f"your certificate {me.certificate} {problem}", TlsFiles(me.authority, me.certificate, me.key)
+    expected, files = f"your certificate {me.certificate} {problem}", TlsFiles(me.authority, me.certificate, me.key)
     try:
         app = Worker([f"127.0.0.1:{await server.start()}"], credentials=files)
         task = app.task(name="nothing")(lambda: None)
-        with pytest.raises(Unavailable, match=told):
+        with pytest.raises(Unavailable, match=expected):
             await task.asend()
         async with Client(app.addresses, credentials=files) as client:
-            with pytest.raises(Unavailable, match=told) as caught:
+            with pytest.raises(Unavailable, match=expected) as caught:
                 await client.who_am_i()
-        assert told in failure_of(caught.value).message
+        assert expected in failure_of(caught.value).message
         caplog.clear()
         serving = asyncio.create_task(app.serve())
-        await eventually(lambda: told in caplog.text, "the worker has logged the cause")
+        await eventually(lambda: expected in caplog.text, "the worker has logged the cause")
         serving.cancel()
         await asyncio.wait([serving])
     finally:
