@@ -15,7 +15,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.v1 import access_pb2
 
 _KEYS = ("role", "sha256", "namespace", "queues")
-_ROLES = {grants.role_name(role): role for role in access_pb2.Role.values() if role}
+_ROLES = {grants.role_name(role): name for name, role in access_pb2.Role.items() if role}
 
 
 def read_initial_tokens(path: Path) -> tuple[PutGrant, ...]:
