@@ -80,7 +80,7 @@ class Deployment:
         self.retired: dict[str, PeerAuth] = {}
         # Nodes' certificates from retired CAs. They were valid for clients too.
         self.retired_pairs: list[KeyPair] = []
-        # The nodes that have a bad file, with that file's name. They must go on using its earlier content.
+        # The nodes that have a bad file, with that file's name. They must keep using its earlier content.
         self.spoiled: dict[int, str] = {}
         self._set_up_processes()
 

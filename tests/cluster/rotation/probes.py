@@ -35,11 +35,11 @@ class KeyPair:
     def read(cls, directory: Path, name: str) -> "KeyPair":
         return cls((directory / f"{name}.pem").read_bytes(), (directory / f"{name}.key").read_bytes())
 
-    def credentials(self, authority: Path) -> grpc.ChannelCredentials:
-        return grpc.ssl_channel_credentials(authority.read_bytes(), self.key, self.certificate)
+    def credentials(self, ca_file: Path) -> grpc.ChannelCredentials:
+        return grpc.ssl_channel_credentials(ca_file.read_bytes(), self.key, self.certificate)
 
 
-def grant_names(address: str, authority: Path, own: KeyPair, tokens: Iterable[str]) -> list[str]:
+def grant_names(address: str, ca_file: Path, own: KeyPair, tokens: Iterable[str]) -> list[str]:
     """Returns for each token the name of its grant at the client port, from a linearizable read."""
 
     def name_of(token: str) -> str:
@@ -49,15 +49,15 @@ def grant_names(address: str, authority: Path, own: KeyPair, tokens: Iterable[st
         except grpc.RpcError as error:
             return {grpc.StatusCode.UNAUTHENTICATED: REFUSED, grpc.StatusCode.UNAVAILABLE: UNAVAILABLE}[error.code()]
 
-    with closing(Node(address, own.credentials(authority))) as node:
+    with closing(Node(address, own.credentials(ca_file))) as node:
         stub = access_pb2_grpc.AccessServiceStub(node.channel)
         return [name_of(token) for token in tokens]
 
 
-def http_statuses(address: str, authority: Path, tokens: Iterable[str]) -> list[int]:
+def http_statuses(address: str, ca_file: Path, tokens: Iterable[str]) -> list[int]:
     """Returns for each token the status of a request that only an admin may make at the HTTP port."""
     host, port = split_address(address)
-    context, statuses = ssl.create_default_context(cafile=authority), []
+    context, statuses = ssl.create_default_context(cafile=ca_file), []
     with closing(HTTPSConnection(host, port + HTTP_PORT_DISTANCE, context=context, timeout=DEADLINE_S)) as connection:
         for token in tokens:
             connection.request("GET", "/api/grants", headers={"Authorization": f"Bearer {token}"})

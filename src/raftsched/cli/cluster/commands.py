@@ -57,7 +57,7 @@ def cluster() -> None:
 @cluster.command("status", epilog=EXIT_CODES_HELP)
 @connects_and_watches
 def status(connection: Connection) -> None:
-    """Show the cluster's problems, protection, nodes, queues, workers and counts.
+    """Show the cluster's problems, protection, nodes and workers.
 
     Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node responds or
     the cluster has no quorum. Problems with the workload, such as failing jobs, and gaps in the protection do not

@@ -35,7 +35,7 @@ from raftsched.client.transport.addresses import DEFAULT_NODES, split_addresses
     help="Queue of the application and its workers; repeat for several, or give '*'.  [default: default]",
 )
 @click.option(
-    "--authority-path",
+    "--ca-path",
     type=click.Path(path_type=Path),
     metavar="PATH",
     help="Absolute path that authority.pem will have on the machines of the application and its workers.  [default: "
@@ -47,7 +47,7 @@ def init(
     addresses: tuple[str, ...],
     only_in: str,
     queues: tuple[str, ...],
-    authority_path: Path | None,
+    ca_path: Path | None,
     as_json: bool,
 ) -> None:
     """Write all files of a new, protected cluster.
@@ -62,7 +62,7 @@ def init(
     \b
     Examples:
       raftsched cluster init trial --queue shell
-      raftsched cluster init production 10.0.0.1 10.0.0.2 10.0.0.3 --authority-path /etc/raftsched/authority.pem
+      raftsched cluster init production 10.0.0.1 10.0.0.2 10.0.0.3 --ca-path /etc/raftsched/authority.pem
     """
     as_json = chosen_connection(as_json=as_json).as_json
     with exit_on_failure(as_json=as_json):
@@ -70,9 +70,9 @@ def init(
             nodes = parse_nodes(split_addresses(" ".join(addresses)) if addresses else DEFAULT_NODES)
         except ValueError as error:
             raise Failure(f"ADDRESS: {error}", exit_code=USAGE) from None
-        if authority_path is not None and not authority_path.is_absolute():
-            raise Failure("--authority-path must be absolute, such as /etc/raftsched/authority.pem", exit_code=USAGE)
-        plan = Plan(nodes, only_in, list(dict.fromkeys(queues)) or ["default"], authority_path)
+        if ca_path is not None and not ca_path.is_absolute():
+            raise Failure("--ca-path must be absolute, such as /etc/raftsched/authority.pem", exit_code=USAGE)
+        plan = Plan(nodes, only_in, list(dict.fromkeys(queues)) or ["default"], ca_path)
         files = ClusterDirectory(directory)
         try:
             files.create(plan)

@@ -40,7 +40,7 @@ class Plan:
     namespace: str
     queues: Sequence[str]
     # Where the application and the workers will find the CA certificate, if not in the cluster's directory.
-    authority_path: Path | None = None
+    ca_path: Path | None = None
 
 
 class ClusterDirectory:
@@ -89,8 +89,8 @@ class ClusterDirectory:
             draft = Path(temporary)
             _write_nodes(draft, plan.nodes, shared)
             for name, token in tokens.items():
-                authority = self.authority if name == ADMIN else plan.authority_path or self.authority
-                _write(draft / f"{name}.env", _environment(plan.nodes, authority, token), _SECRET)
+                ca_file = self.authority if name == ADMIN else plan.ca_path or self.authority
+                _write(draft / f"{name}.env", _environment(plan.nodes, ca_file, token), _SECRET)
             # Of two concurrent commands, one fails at "certs": a directory cannot replace another that has files.
             for name in names:
                 (draft / name).rename(self.path / name)
@@ -160,14 +160,14 @@ def _initial_tokens(plan: Plan, tokens: Mapping[str, str]) -> str:
     return title + _toml_tables(tables)
 
 
-def _environment(nodes: Sequence[NodeAddress], authority: Path, token: str) -> str:
+def _environment(nodes: Sequence[NodeAddress], ca_file: Path, token: str) -> str:
     """Returns lines that a shell, systemd and Docker read alike: no `export`, no blanks and no quotes.
 
     Only a path with special characters is quoted. Docker would take those quotes as part of the path.
     """
     return (
         f"RAFTSCHED_NODES={','.join(map(str, nodes))}\n"
-        f"RAFTSCHED_TLS_AUTHORITY={shlex.quote(str(authority))}\n"
+        f"RAFTSCHED_TLS_AUTHORITY={shlex.quote(str(ca_file))}\n"
         f"RAFTSCHED_TOKEN={token}\n"
     )
 

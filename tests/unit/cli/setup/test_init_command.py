@@ -53,14 +53,14 @@ def test_secrets_are_private_and_each_token_is_in_one_file(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("name", ["plain", "Ann's #1; é"])
 def test_a_shell_reads_the_environment_files(tmp_path: Path, name: str) -> None:
-    command("cluster", "init", tmp_path / name, "--authority-path=/etc/ca.pem")
+    command("cluster", "init", tmp_path / name, "--ca-path=/etc/ca.pem")
     files = ClusterDirectory(tmp_path / name)
-    for reader, authority in (("admin", files.authority), ("workers", "/etc/ca.pem")):
+    for reader, ca_file in (("admin", files.authority), ("workers", "/etc/ca.pem")):
         script = ["sh", "-c", 'set -a; . "$0"; env | grep ^RAFTSCHED_', files.environment_file(reader)]
         lines = subprocess.run(script, env={}, capture_output=True, text=True, check=True).stdout.splitlines()
         assert sorted(lines) == [
             "RAFTSCHED_NODES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103",
-            f"RAFTSCHED_TLS_AUTHORITY={authority}",
+            f"RAFTSCHED_TLS_AUTHORITY={ca_file}",
             f"RAFTSCHED_TOKEN={files.token(reader)}",
         ]
     # Docker takes each line literally.
@@ -89,7 +89,7 @@ def test_nothing_is_overwritten(tmp_path: Path, taken: str) -> None:
         ([""], "give each node's HOST"),
         (["--queue=Mail"], "--queue: "),
         (["--namespace=a b"], "--namespace: "),
-        (["--authority-path=ca.pem"], "must be absolute"),
+        (["--ca-path=ca.pem"], "must be absolute"),
     ],
 )
 def test_bad_input_writes_nothing(tmp_path: Path, arguments: list[str], message: str) -> None:
