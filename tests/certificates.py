@@ -1,5 +1,6 @@
 """Creates a CA and its certificates for tests, with `raftsched certs` or, for unusual ones, directly."""
 
+import socket
 import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -12,6 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from raftsched.cli.certs import signing
 from raftsched.cli.main import main
 from raftsched.node.config import TlsFiles
+from tests.waiting import DEADLINE_S
 
 SERVER, CLIENT = x509.OID_SERVER_AUTH, x509.OID_CLIENT_AUTH
 
@@ -72,3 +74,12 @@ def variables_of(files: TlsFiles) -> dict[str, str]:
 
 def der_of(certificate: Path) -> bytes:
     return ssl.PEM_cert_to_DER_cert(certificate.read_text())
+
+
+def certificate_at(port: int) -> bytes | None:
+    """Returns the certificate of a local port. In TLS 1.3 the server sends it before it checks the client's."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain, context.wrap_socket(plain) as connected:
+        return connected.getpeercert(binary_form=True)

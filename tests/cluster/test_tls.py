@@ -2,8 +2,6 @@
 
 import os
 import signal
-import socket
-import ssl
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -15,7 +13,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.client import NO_TLS, NodeHealth, Role, SyncClient, TlsFiles, Unavailable
 from raftsched.node import config
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE, split_address
-from tests.certificates import Certs, der_of, variables_of
+from tests.certificates import Certs, certificate_at, der_of, variables_of
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.processes import HTTP_PORT_DISTANCE, Process
 from tests.waiting import DEADLINE_S, until
@@ -28,15 +26,6 @@ app = Worker()
 app.handler("echo")(lambda context, payload: payload)
 app.run()
 """
-
-
-def certificate_at(port: int) -> bytes | None:
-    """Returns the certificate of a local port. In TLS 1.3 the server sends it before it checks the client's."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.set_alpn_protocols(["h2", "http/1.1"])
-    with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain, context.wrap_socket(plain) as connected:
-        return connected.getpeercert(binary_form=True)
 
 
 def copy_to_machine(files: config.TlsFiles, directory: Path) -> config.TlsFiles:

@@ -17,7 +17,7 @@ from raftsched.cli.setup.directory import ClusterDirectory
 from raftsched.client import SyncClient, TlsFiles
 from raftsched.raft.peer_auth import PeerAuth, certificate_auth, secret_auth
 from raftsched.raft.peer_connection import split_address
-from tests.certificates import der_of
+from tests.certificates import certificate_at, der_of
 from tests.cluster.api import Api
 from tests.cluster.commands import command
 from tests.cluster.harness import WORKER_APP, Cluster
@@ -26,7 +26,6 @@ from tests.cluster.rotation import probes
 from tests.cluster.rotation.load import Load
 from tests.cluster.rotation.probes import KeyPair
 from tests.cluster.run_log import DIRECTORY_VARIABLE
-from tests.cluster.test_tls import certificate_at
 from tests.waiting import DEADLINE_S, until
 
 
