@@ -15,6 +15,7 @@ import json
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
 
@@ -29,6 +30,7 @@ _ROUTE_NAME = re.compile(r"[a-z_.-]{0,19}")
 # Separates a name from its value in a query, a header, JSON or a Python dict. The quotes may be escaped. It
 # does not match before a JSON number, which a mask would turn into invalid JSON.
 _ASSIGNS = r"""(?:\s*[:=]\s*[\\"']*|\\*["']\s*[:,]\s*\[?\\*["'])"""
+_WORD = re.compile(r"[A-Za-z0-9]+")
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
@@ -52,12 +54,28 @@ class _Spelling(NamedTuple):
     """One way to write a secret. If `label` is a pattern, the text is masked only where it follows a match."""
 
     text: str
-    label: str = ""
+    label: str
+    # The longest run of letters and digits in `text`. No encoder escapes it, and it is fast to search for.
+    literal: str
 
-    def pattern(self) -> re.Pattern[str]:
-        """Returns a pattern whose first group is the secret. After a label, the secret must not begin a longer word."""
-        secret = f"({re.escape(self.text)})"
-        return re.compile(f"(?i:{self.label}){secret}(?![A-Za-z0-9])" if self.label else secret)
+
+@lru_cache(maxsize=512)
+def _pattern(spelling: _Spelling) -> re.Pattern[str]:
+    """Returns a pattern whose first group is the secret. After a label, the secret must not begin a longer word."""
+    secret = f"({''.join(map(_plain_or_escaped, spelling.text))})"
+    return re.compile(f"(?i:{spelling.label}){secret}(?![A-Za-z0-9])" if spelling.label else secret)
+
+
+def _plain_or_escaped(character: str) -> str:
+    """Returns a pattern for one character. Encoders of URLs, JSON and HTML differ in which characters they escape."""
+    if _WORD.match(character):
+        return character
+    code = ord(character)
+    in_url = "".join(f"%(?:25)*{byte:02x}" for byte in character.encode(errors="replace"))
+    escapes = rf"{in_url}|\\{{1,4}}u{code:04x}|&#x0*{code:x};|&#0*{code};"
+    backslashes = r"\\{0,4}" if character in "/\"'" else ""
+    plain = "|".join(map(re.escape, dict.fromkeys((html.escape(character), character))))
+    return f"(?:(?i:{escapes})|{backslashes}(?:{plain}))"
 
 
 # For each setting, the spellings of its latest values. Any thread may add or read. There is no lock, which a fork could
@@ -101,11 +119,11 @@ def mask_strong(text: str) -> str:
 
 def _found_in(text: str) -> list[_Spelling]:
     values = (value for latest in tuple(_registered.values()) for value in tuple(latest))
-    return [spelling for value in values for spelling in value if spelling.text in text]
+    return [spelling for value in values for spelling in value if spelling.literal in text]
 
 
 def _masked(text: str, found: list[_Spelling]) -> str:
-    patterns = [form for literal, form in _FORMS if literal in text] + [one.pattern() for one in found]
+    patterns = [form for literal, form in _FORMS if literal in text] + [_pattern(one) for one in found]
     if not patterns:
         return text
     # Everything is located before anything is replaced, because secrets and labels may overlap.
@@ -134,7 +152,7 @@ def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterato
     in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)
     in_strings = in_json, in_json.replace("/", r"\/"), repr(secret)[1:-1]
     for text in (secret, secret.lower(), html.escape(secret), *in_urls, *in_strings):
-        yield _Spelling(text, needed_label)
+        yield _Spelling(text, needed_label, max(_WORD.findall(text), key=len, default=""))
 
 
 def _login_spellings(user: str, password: str) -> Iterator[_Spelling]:

@@ -12,9 +12,10 @@ from raftsched import masking
 from raftsched.api.calls.errors import status_of
 from raftsched.cli.main import main
 from raftsched.cli.node.settings import VARIABLES
+from raftsched.cli.worker.shell_process import OUTPUT_TAIL_BYTES, CommandResult
 from raftsched.client import InvalidField, RetryPolicy, TlsFiles, Worker
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, report_of
-from raftsched.client.notes import Notes
+from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.worker.logs import console_handler
 from raftsched.model import errors
 from raftsched.node.logs import event_formatter
@@ -39,6 +40,11 @@ def _only_one_secret(monkeypatch: pytest.MonkeyPatch) -> None:
         "k3y%2Fwith%2B%22odd%22%3Csigns%3E",
         r"k3y\/with+\"odd\"<signs>",
         "k3y/with+&quot;odd&quot;&lt;signs&gt;",
+        "k3y%2fwith%2b%22odd%22%3csigns%3e",
+        "k3y%252Fwith%252B%2522odd%2522%253Csigns%253E",
+        r"k3y/with\u002B\"odd\"\u003csigns\u003e",
+        r"k3y\\/with+\\\"odd\\\"<signs>",
+        "k3y&#x2F;with&#43;&#034;odd&#034;&lt;signs&gt;",
         ISSUED_TOKEN,
         "whsec_" + base64.b64encode(bytes(32)).decode(),
         pytest.param(PRIVATE_KEY.strip(), id="private key"),
@@ -89,6 +95,20 @@ def test_a_response_does_not_confirm_the_guess_of_a_weak_password() -> None:
 
 def test_truncation_leaves_no_part_of_a_secret() -> None:
     assert "k3y" not in report_of(ValueError("x" * (MAX_ERROR_BYTES - 20) + SECRET)).error
+
+
+@pytest.mark.parametrize("secret", [ISSUED_TOKEN, PRIVATE_KEY], ids=["token", "private key"])
+def test_the_tail_of_an_output_does_not_begin_inside_a_secret(secret: str) -> None:
+    """The last bytes that fit would hold the secret without its recognizable start."""
+    output = (secret + "." * (OUTPUT_TAIL_BYTES - len(secret) + 4)).encode()
+    notes = Notes()
+    notes.write(secret + "." * (MAX_OUTPUT_BYTES - len(secret) + 5))
+    note = notes.take_final(with_output=True)
+    assert note is not None
+    for text in (CommandResult(1, output, len(output)).describe(), note.output):
+        assert text.endswith("." * 1000)
+        assert "0f0f" not in text
+        assert "canary" not in text
 
 
 def test_a_handlers_output_is_masked_even_if_it_is_written_in_pieces() -> None:

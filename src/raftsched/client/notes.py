@@ -33,8 +33,10 @@ class Notes:
     _tail = _taken_tail = ""
 
     def write(self, text: str) -> None:
-        # Keep one character more than fits, so that `_truncated` notices that the beginning was cut.
-        self._tail = (self._tail + text[-MAX_OUTPUT_BYTES - 1 :])[-MAX_OUTPUT_BYTES - 1 :]
+        # Keep more than fits, so that `_truncated` notices that the beginning was cut, and recognizes a secret that
+        # begins before the cut.
+        kept = 2 * MAX_OUTPUT_BYTES
+        self._tail = (self._tail + text[-kept:])[-kept:]
 
     def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
         self.progress = progress

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO, Self
 
+from raftsched import masking
 from raftsched.client.messages.results import MAX_RESULT_BYTES
 
 log = logging.getLogger("raftsched.cli.shell_command")
@@ -63,8 +64,9 @@ class CommandResult:
 
     @property
     def output_tail(self) -> bytes:
-        """The end of the output, short enough for an error or a log line."""
-        return self.kept_output[-OUTPUT_TAIL_BYTES:]
+        """The end of the masked output, short enough for an error or a log line."""
+        masked = masking.mask(self.kept_output.decode(errors="surrogateescape"))
+        return masked.encode(errors="surrogateescape")[-OUTPUT_TAIL_BYTES:]
 
     def result(self) -> bytes:
         """Returns the output as an execution's result.
@@ -84,7 +86,7 @@ class CommandResult:
         output = self.output_tail.decode(errors="replace").strip()
         if not output:
             return f"{text}, no output"
-        cut = "the end of its output" if self.output_bytes > len(self.output_tail) else "output"
+        cut = "the end of its output" if self.output_bytes > OUTPUT_TAIL_BYTES else "output"
         return f"{text}, {cut}:\n{output}"
 
 
