@@ -360,7 +360,9 @@ type CreateGrantRequest struct {
 	// second to 366 days. Needs cluster level 4. Since 0.4.0.
 	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	// Accepts a token_sha256 although that token has been revoked or replaced. Needs cluster level 4. Since 0.4.0.
-	Reinstate     bool `protobuf:"varint,7,opt,name=reinstate,proto3" json:"reinstate,omitempty"`
+	// Unset differs from false in one case, for clients that change a grant by revoking it and creating it again: without
+	// replace, a name gets its token back with a changed grant during the 30 seconds after the revocation.
+	Reinstate     *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,8 +440,8 @@ func (x *CreateGrantRequest) GetOverlap() *durationpb.Duration {
 }
 
 func (x *CreateGrantRequest) GetReinstate() bool {
-	if x != nil {
-		return x.Reinstate
+	if x != nil && x.Reinstate != nil {
+		return *x.Reinstate
 	}
 	return false
 }
@@ -1160,7 +1162,7 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x18\n" +
 	"\aexpired\x18\v \x01(\bR\aexpired\x12D\n" +
-	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xbc\x02\n" +
+	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xcf\x02\n" +
 	"\x12CreateGrantRequest\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x128\n" +
 	"\n" +
@@ -1169,9 +1171,11 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
 	"\areplace\x18\x05 \x01(\bR\areplace\x123\n" +
-	"\aoverlap\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12\x1c\n" +
-	"\treinstate\x18\a \x01(\bR\treinstateB\r\n" +
-	"\v_request_id\"l\n" +
+	"\aoverlap\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12!\n" +
+	"\treinstate\x18\a \x01(\bH\x01R\treinstate\x88\x01\x01B\r\n" +
+	"\v_request_idB\f\n" +
+	"\n" +
+	"_reinstate\"l\n" +
 	"\x13CreateGrantResponse\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x14\n" +

@@ -1,13 +1,12 @@
 """Decides whether a change of the grants or of the access mode is allowed.
 
-Two rules hold. The admin of a namespace manages only grants that give no more than its own. And no change brings a
-cluster that enforces roles closer to the time at which no admin of all namespaces can sign in.
+Two rules hold. The admin of a namespace manages only grants that give no more than its own. And no change leaves a
+cluster that enforces roles without an admin of all namespaces who can sign in at that moment.
 
 From level 4 on, the state machine makes these checks as it applies a command. At level 3, the API makes them before it
 proposes the command, so two concurrent calls can both pass.
 """
 
-import math
 from collections.abc import Mapping
 
 from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
@@ -19,10 +18,10 @@ from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, Grant
 _ADVICE = "create one first: raftsched token create --role admin NAME"
 
 
-def check_mode_change(by_name: Mapping[str, PutGrant], mode: int, change: SetAccessMode) -> None:
-    """Raises InvalidField for a switch to ENFORCE without an admin who can sign in and never expires."""
-    if change.mode == ACCESS_MODE_ENFORCE != mode and not _has_admin_until(math.inf, by_name, change.sign_in):
-        message = "ENFORCE would lock everybody out: no admin who never expires can sign in at this node"
+def check_mode_change(by_name: Mapping[str, PutGrant], mode: int, change: SetAccessMode, now_ms: int) -> None:
+    """Raises InvalidField for a switch to ENFORCE without an admin who can sign in."""
+    if change.mode == ACCESS_MODE_ENFORCE != mode and not _has_admin(by_name, change.sign_in, now_ms):
+        message = "ENFORCE would lock everybody out: no admin of all namespaces can sign in at this node"
         raise InvalidField(f"{message}; {_ADVICE}", field="mode")
 
 
@@ -38,27 +37,26 @@ def check_revocation(by_name: Mapping[str, PutGrant], mode: int, revoke: RevokeG
 def require_successor(
     remaining: Mapping[str, PutGrant], ended: Grant, mode: int, sign_in: SignIn, now_ms: int, *, field: str
 ) -> None:
-    """Raises InvalidField if `ended` is an admin of all namespaces, and no remaining admin lasts at least as long.
+    """Raises InvalidField if `ended` is an admin of all namespaces, and no remaining admin can sign in.
 
     `ended` counts even if it cannot sign in at the proposing node, since it may be the last way in at another node.
     """
     is_enforced = mode == ACCESS_MODE_ENFORCE or sign_in.enforces
     if not is_enforced or not grants.is_cluster_admin(ended) or grants.has_expired(ended, now_ms):
         return
-    if not _has_admin_until(grants.end_ms(ended), remaining, sign_in):
-        lasting = "expires no earlier" if ended.HasField("expire_time") else "never expires"
-        message = f"this would lock everybody out: after {ended.name}, no admin who {lasting} can sign in at this node"
+    if not _has_admin(remaining, sign_in, now_ms):
+        message = f"this would lock everybody out: after {ended.name}, no admin can sign in at this node"
         raise InvalidField(f"{message}; {_ADVICE}", field=field)
 
 
-def _has_admin_until(end_ms: float, by_name: Mapping[str, PutGrant], sign_in: SignIn) -> bool:
+def _has_admin(by_name: Mapping[str, PutGrant], sign_in: SignIn, now_ms: int) -> bool:
     accepted: dict[int, bool] = {
         access_pb2.GRANT_KIND_TOKEN: True,
         access_pb2.GRANT_KIND_CERTIFICATE: sign_in.accepts_certificates,
         access_pb2.GRANT_KIND_PERSON: sign_in.accepts_persons,
     }
     return sign_in.has_admin_token or any(
-        grants.is_cluster_admin(one.grant) and accepted[one.grant.kind] and grants.end_ms(one.grant) >= end_ms
+        grants.is_cluster_admin(one.grant) and accepted[one.grant.kind] and not grants.has_expired(one.grant, now_ms)
         for one in by_name.values()
     )
 

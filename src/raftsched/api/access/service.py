@@ -55,6 +55,10 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if await self._state_to_check(context) is None:
             # At level 3 the whole command becomes the stored row, so it must have no field that 0.3.0 lacks.
             put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
+            put.may_follow_revocation = not (request.replace or request.HasField("reinstate"))
+        if not request.reinstate:
+            # A retry lacks the field if it has passed a node of 0.3.0, and must still count as the same request.
+            request.ClearField("reinstate")
         token = ""
         if request.token_sha256:
             put.token_sha256 = bytes.fromhex(request.token_sha256)
@@ -138,7 +142,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             raise InvalidField("cannot be relaxed while the node's own settings say auth.enforce", field="mode")
         change = grants_pb2.SetAccessMode(mode=request.mode, sign_in=self._sign_in)
         if (state := await self._state_to_check(context)) is not None:
-            grant_changes.check_mode_change(state.by_name, state.mode, change)
+            grant_changes.check_mode_change(state.by_name, state.mode, change, self._guard.now_ms())
         await self._submit(command_pb2.Command(set_access_mode=change), request, "", context)
         return access_pb2.SetAccessModeResponse(mode=request.mode, index=self._gate.response_index)
 

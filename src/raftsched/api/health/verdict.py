@@ -18,7 +18,7 @@ from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.failing import failing_jobs
 from raftsched.v1 import cluster_pb2, job_pb2
-from raftsched.v1.alert_pb2 import Alert
+from raftsched.v1.alert_pb2 import ALERT_KIND_GRANT_EXPIRING, Alert
 from raftsched.v1.cluster_pb2 import GetHealthResponse, HealthProblem
 
 # A scan that costs more than COSTLY_WORK (roughly in microseconds), or stops early, is cached for REUSED_MS.
@@ -67,7 +67,10 @@ class HealthChecker:
             if now_ms not in self._latest.reused_ms or read.linearizable or self._latest.applied_index < read.min_index:
                 self._latest = await asyncio.to_thread(self._scan, now_ms)
             scan = self._latest
-        problems += alerting.alarm_problems(known.node_id, alarms, scan.alarms, reported=problems + scan.problems)
+        # A grant that expires is announced, but is no problem: short-lived tokens are meant to expire.
+        recorded = [one for one in scan.alarms if one.kind != ALERT_KIND_GRANT_EXPIRING]
+        expiring = len(scan.alarms) - len(recorded)
+        problems += alerting.alarm_problems(known.node_id, alarms, recorded, reported=problems + scan.problems)
         problems += scan.problems
         if problems:
             verdict, summary = "UNHEALTHY", "The cluster needs attention."
@@ -78,7 +81,10 @@ class HealthChecker:
             )
         else:
             nodes = counted(len(known.peers), "node")
-            verdict, summary = "HEALTHY", f"{nodes} connected, no failing runs, no dead letters and no open alerts."
+            alerts = "no open alerts except about expiry" if expiring else "no open alerts"
+            verdict, summary = "HEALTHY", f"{nodes} connected, no failing runs, no dead letters and {alerts}."
+        if expiring:
+            summary += f" `raftsched alert list` announces the expiry of {counted(expiring, 'grant')}."
         return GetHealthResponse(
             verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=scan.applied_index
         )

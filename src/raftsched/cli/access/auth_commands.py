@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from raftsched.cli.access.admin_expiry import cluster_admins, warn_if_all_expire
 from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.protection import best_assessor, gap_fact
@@ -110,7 +111,9 @@ def enforce(connection: Connection) -> None:
     with connection.client() as client:
         # Ask first: a caller without a token may switch enforcement on, but cannot read the status afterwards.
         protection = _protection(connection, client)
+        admins = cluster_admins(client)
         client.set_access_mode(AccessMode.ENFORCE)
+    warn_if_all_expire(admins)
     gaps = [gap for gap in protection.gaps if gap.kind != ProtectionGapKind.ROLES] if protection else None
 
     def show() -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from raftsched.cli.access.admin_expiry import cluster_admins, is_cluster_admin, warn_if_all_expire
 from raftsched.cli.access.grant_options import COLUMNS, describe_grant, grant_arguments, grant_options, grant_row
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
@@ -84,6 +85,7 @@ def create(
     # The token is generated here, so that it is not lost with the response to a call that has revoked the old one.
     secret = given or grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
     with connection.client() as client:
+        admins = cluster_admins(client) if replace else []
         try:
             created = client.create_token(
                 name, token=secret, replace=replace, overlap=overlap, reinstate=reinstate, **arguments
@@ -103,6 +105,7 @@ def create(
                 if not connection.as_json:
                     click.echo("if the replacement took effect despite the error, this is the new token", err=True)
             raise
+    _warn_of_remaining_admins(admins, name, created.grant)
     words = escape_controls(describe_grant(created.grant))
     if given:
         print_response(connection, {"grant": created.grant}, words)
@@ -110,6 +113,11 @@ def create(
     print_response(connection, created, created.token)
     if not connection.as_json:
         click.echo(f"{words}; the token cannot be shown again", err=True)
+
+
+def _warn_of_remaining_admins(before: list[Grant], ended: str, *new: Grant) -> None:
+    if any(one.name == ended for one in before):
+        warn_if_all_expire([*(one for one in before if one.name != ended), *filter(is_cluster_admin, new)])
 
 
 def _replace_in_two_calls(
@@ -192,5 +200,7 @@ def revoke(connection: Connection, name: str) -> None:
       raftsched token revoke shop-api
     """
     with connection.client() as client:
+        admins = cluster_admins(client)
         client.revoke(name)
+    _warn_of_remaining_admins(admins, name)
     print_response(connection, {"name": name, "revoked": True}, f"{escape_controls(name)} is revoked")

@@ -52,6 +52,7 @@ class AccessCalls(ClientPart):
             overlap: With `replace`, the name's earlier tokens stay valid for at most this long, with their old role.
             reinstate: Accepts `token` although it has been revoked or replaced.
         """
+        may_be_revoked = token is not None and not replace
         if token is None:
             if reinstate:
                 raise InvalidField("needs the revoked token; give it as `token`", field="reinstate")
@@ -62,7 +63,8 @@ class AccessCalls(ClientPart):
         request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
         assign(request, "replace", replace)
-        assign(request, "reinstate", reinstate)
+        if reinstate or may_be_revoked:
+            assign(request, "reinstate", reinstate)
         if overlap is not None:
             set_duration(request.overlap, overlap, "overlap")
         response = await self._mutate(lambda stubs: stubs.access.CreateGrant, request)
@@ -116,7 +118,7 @@ class AccessCalls(ClientPart):
         return access.identity_value(await self._call(lambda stubs: stubs.access.WhoAmI, request))
 
     async def set_access_mode(self, mode: AccessMode, *, request_id: str | None = None) -> None:
-        """Turns the enforcement of roles on or off. ENFORCE needs an admin of all namespaces who never expires."""
+        """Turns the enforcement of roles on or off. ENFORCE needs an admin of all namespaces who can sign in."""
         name = f"ACCESS_MODE_{member_name(AccessMode, mode, 'mode')}"
         request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.access.SetAccessMode, request)

@@ -26,6 +26,7 @@ class NewField:
     release: str
     # Whether the call makes sense without the field.
     is_droppable: bool = False
+    is_droppable_if_false: bool = False
 
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
@@ -78,7 +79,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.BulkAction.due_jobs": NewField("0.3.0"),
     "raftsched.v1.CreateGrantRequest.replace": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.overlap": NewField("0.4.0"),
-    "raftsched.v1.CreateGrantRequest.reinstate": NewField("0.4.0"),
+    "raftsched.v1.CreateGrantRequest.reinstate": NewField("0.4.0", is_droppable_if_false=True),
     "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }
@@ -113,14 +114,15 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
     if not uses:
         raise refusal
     for parent_message, path, field in uses:
-        if not field.is_droppable:
+        name = path.rpartition(".")[2]
+        if not field.is_droppable and not (field.is_droppable_if_false and not getattr(parent_message, name)):
             raise NodeTooOld(
                 f"needs raftsched {field.release} or later on the nodes",
                 field=path,
                 metadata={"release": field.release},
                 code=refusal.status_code,
             )
-        parent_message.ClearField(path.rpartition(".")[2])
+        parent_message.ClearField(name)
     return older
 
 

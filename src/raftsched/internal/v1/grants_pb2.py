@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from raftsched.v1 import access_pb2 as raftsched_dot_v1_dot_access__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"raftsched/internal/v1/grants.proto\x12\x15raftsched.internal.v1\x1a\x19raftsched/v1/access.proto\"j\n\x06SignIn\x12\x17\n\x0fhas_admin_token\x18\x01 \x01(\x08\x12\x1c\n\x14\x61\x63\x63\x65pts_certificates\x18\x02 \x01(\x08\x12\x17\n\x0f\x61\x63\x63\x65pts_persons\x18\x03 \x01(\x08\x12\x10\n\x08\x65nforces\x18\x04 \x01(\x08\"\x8d\x02\n\x08PutGrant\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12\x14\n\x0ctoken_sha256\x18\x02 \x01(\x0c\x12\x31\n\x08replaced\x18\x03 \x03(\x0b\x32\x1f.raftsched.internal.v1.PutGrant\x12\x0f\n\x07replace\x18\x04 \x01(\x08\x12\x12\n\noverlap_ms\x18\x05 \x01(\x03\x12\x11\n\treinstate\x18\x06 \x01(\x08\x12.\n\x07sign_in\x18\x07 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignIn\x12,\n\x0fnamespace_admin\x18\x08 \x01(\x0b\x32\x13.raftsched.v1.Grant\"\x8c\x01\n\x0bRevokeGrant\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12.\n\x07sign_in\x18\x03 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignIn\x12,\n\x0fnamespace_admin\x18\x04 \x01(\x0b\x32\x13.raftsched.v1.Grant\"g\n\rSetAccessMode\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12.\n\x07sign_in\x18\x02 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignInb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"raftsched/internal/v1/grants.proto\x12\x15raftsched.internal.v1\x1a\x19raftsched/v1/access.proto\"j\n\x06SignIn\x12\x17\n\x0fhas_admin_token\x18\x01 \x01(\x08\x12\x1c\n\x14\x61\x63\x63\x65pts_certificates\x18\x02 \x01(\x08\x12\x17\n\x0f\x61\x63\x63\x65pts_persons\x18\x03 \x01(\x08\x12\x10\n\x08\x65nforces\x18\x04 \x01(\x08\"\xac\x02\n\x08PutGrant\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12\x14\n\x0ctoken_sha256\x18\x02 \x01(\x0c\x12\x31\n\x08replaced\x18\x03 \x03(\x0b\x32\x1f.raftsched.internal.v1.PutGrant\x12\x0f\n\x07replace\x18\x04 \x01(\x08\x12\x12\n\noverlap_ms\x18\x05 \x01(\x03\x12\x11\n\treinstate\x18\x06 \x01(\x08\x12.\n\x07sign_in\x18\x07 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignIn\x12,\n\x0fnamespace_admin\x18\x08 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12\x1d\n\x15may_follow_revocation\x18\t \x01(\x08\"\x8c\x01\n\x0bRevokeGrant\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12.\n\x07sign_in\x18\x03 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignIn\x12,\n\x0fnamespace_admin\x18\x04 \x01(\x0b\x32\x13.raftsched.v1.Grant\"g\n\rSetAccessMode\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12.\n\x07sign_in\x18\x02 \x01(\x0b\x32\x1d.raftsched.internal.v1.SignInb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,9 +35,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SIGNIN']._serialized_start=88
   _globals['_SIGNIN']._serialized_end=194
   _globals['_PUTGRANT']._serialized_start=197
-  _globals['_PUTGRANT']._serialized_end=466
-  _globals['_REVOKEGRANT']._serialized_start=469
-  _globals['_REVOKEGRANT']._serialized_end=609
-  _globals['_SETACCESSMODE']._serialized_start=611
-  _globals['_SETACCESSMODE']._serialized_end=714
+  _globals['_PUTGRANT']._serialized_end=497
+  _globals['_REVOKEGRANT']._serialized_start=500
+  _globals['_REVOKEGRANT']._serialized_end=640
+  _globals['_SETACCESSMODE']._serialized_start=642
+  _globals['_SETACCESSMODE']._serialized_end=745
 # @@protoc_insertion_point(module_scope)

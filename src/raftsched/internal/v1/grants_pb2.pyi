@@ -19,7 +19,7 @@ class SignIn(_message.Message):
     def __init__(self, has_admin_token: bool = ..., accepts_certificates: bool = ..., accepts_persons: bool = ..., enforces: bool = ...) -> None: ...
 
 class PutGrant(_message.Message):
-    __slots__ = ("grant", "token_sha256", "replaced", "replace", "overlap_ms", "reinstate", "sign_in", "namespace_admin")
+    __slots__ = ("grant", "token_sha256", "replaced", "replace", "overlap_ms", "reinstate", "sign_in", "namespace_admin", "may_follow_revocation")
     GRANT_FIELD_NUMBER: _ClassVar[int]
     TOKEN_SHA256_FIELD_NUMBER: _ClassVar[int]
     REPLACED_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class PutGrant(_message.Message):
     REINSTATE_FIELD_NUMBER: _ClassVar[int]
     SIGN_IN_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_ADMIN_FIELD_NUMBER: _ClassVar[int]
+    MAY_FOLLOW_REVOCATION_FIELD_NUMBER: _ClassVar[int]
     grant: _access_pb2.Grant
     token_sha256: bytes
     replaced: _containers.RepeatedCompositeFieldContainer[PutGrant]
@@ -36,7 +37,8 @@ class PutGrant(_message.Message):
     reinstate: bool
     sign_in: SignIn
     namespace_admin: _access_pb2.Grant
-    def __init__(self, grant: _Optional[_Union[_access_pb2.Grant, _Mapping]] = ..., token_sha256: _Optional[bytes] = ..., replaced: _Optional[_Iterable[_Union[PutGrant, _Mapping]]] = ..., replace: bool = ..., overlap_ms: _Optional[int] = ..., reinstate: bool = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., namespace_admin: _Optional[_Union[_access_pb2.Grant, _Mapping]] = ...) -> None: ...
+    may_follow_revocation: bool
+    def __init__(self, grant: _Optional[_Union[_access_pb2.Grant, _Mapping]] = ..., token_sha256: _Optional[bytes] = ..., replaced: _Optional[_Iterable[_Union[PutGrant, _Mapping]]] = ..., replace: bool = ..., overlap_ms: _Optional[int] = ..., reinstate: bool = ..., sign_in: _Optional[_Union[SignIn, _Mapping]] = ..., namespace_admin: _Optional[_Union[_access_pb2.Grant, _Mapping]] = ..., may_follow_revocation: bool = ...) -> None: ...
 
 class RevokeGrant(_message.Message):
     __slots__ = ("name", "namespace", "sign_in", "namespace_admin")

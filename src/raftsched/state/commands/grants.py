@@ -4,7 +4,8 @@ A grant gives a role to a token, a certificate or a person. The state machine st
 them. From level 4 on, the state machine also keeps these invariants, whatever the order of concurrent calls:
 
 * A cluster that enforces roles keeps an admin who can sign in (`model/grant_changes.py`).
-* A token that was revoked or replaced gets no new grant, unless the command says `reinstate`.
+* A token that was revoked or replaced gets no new grant, unless the command says `reinstate`, or completes a
+  replacement in two calls (`_completes_replacement`).
 """
 
 from dataclasses import replace
@@ -19,6 +20,8 @@ from raftsched.store import keys
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import access_pb2
 
+_SECOND_CALL_WITHIN_MS = 30_000
+
 
 def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done:
     """Stores a grant, possibly in place of the one with its name. Raises InvalidField, NameTaken or PermissionDenied.
@@ -27,21 +30,24 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
     """
     access, name, token = context.access, command.grant.name, command.token_sha256
     _check(command)
+    # This comes before NameTaken, to which the command line of 0.3.0 responds by revoking the name's valid token.
+    revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
+    if revoked is not None and not (command.reinstate or _completes_replacement(context, command, revoked)):
+        message = "this token has been revoked or replaced; make a new token, or ask to reinstate it (--reinstate)"
+        raise InvalidField(message, field="token_sha256")
     old = access.by_name.get(name)
     if old is not None:
         _check_replaceable(context, command, old.grant)
-    if token in access.by_hash and access.by_hash[token].name != name:
-        raise InvalidField("is the hash of another grant's token; make a new token", field="token_sha256")
+    if token in access.by_hash and (owner := access.by_hash[token].name) != name:
+        is_current = access.by_name[owner].token_sha256 == token
+        what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
+        raise InvalidField(f"is the hash of {what}; make a new token", field="token_sha256")
     if old is None and len(access.by_name) >= grants.GRANTS_MAX:
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     command.grant.create_time.FromMilliseconds(context.now_ms)
     if context.level < levels.LEVEL_4:
         _store(context, command)
         return Done()
-    was_revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token) is not None
-    if was_revoked and not command.reinstate:
-        message = "this token has been revoked or replaced; make a new token, or ask to reinstate it (--reinstate)"
-        raise InvalidField(message, field="token_sha256")
     new = grants_pb2.PutGrant(grant=command.grant, token_sha256=token)
     if old is not None:
         new.replaced.extend(_overlapping(context, command, old))
@@ -51,8 +57,8 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
             {**access.by_name, name: new}, old.grant, access.mode, command.sign_in, context.now_ms, field="replace"
         )
         if old.token_sha256 != token:
-            _remember_revoked(context, old)
-    if was_revoked:
+            _remember_revoked(context, old.token_sha256, b"")
+    if revoked is not None:
         context.writer.delete(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
     if new != old:
         _store(context, new)
@@ -71,7 +77,9 @@ def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -
         raise GrantNotFound(field="name")
     if context.level >= levels.LEVEL_4:
         grant_changes.check_revocation(context.access.by_name, context.access.mode, command, context.now_ms)
-        _remember_revoked(context, stored)
+        former = grants_pb2.PutGrant(grant=stored.grant)
+        former.grant.create_time.FromMilliseconds(context.now_ms)
+        _remember_revoked(context, stored.token_sha256, former.SerializeToString(deterministic=True))
     context.writer.delete(context.tables.meta, _key(command.name))
     context.access = replace(context.access, by_name=others)
     return Done()
@@ -82,7 +90,7 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
     if not command.mode or command.mode not in access_pb2.AccessMode.values():
         raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
     if context.level >= levels.LEVEL_4:
-        grant_changes.check_mode_change(context.access.by_name, context.access.mode, command)
+        grant_changes.check_mode_change(context.access.by_name, context.access.mode, command, context.now_ms)
     if command.mode != context.access.mode:
         context.writer.put(context.tables.meta, meta_keys.META_ACCESS_MODE, bytes((command.mode,)))
         context.access = replace(context.access, mode=command.mode)
@@ -134,9 +142,22 @@ def _overlapping(
     return kept
 
 
-def _remember_revoked(context: ApplyContext, stored: grants_pb2.PutGrant) -> None:
-    if stored.token_sha256:
-        context.writer.put(context.tables.meta, meta_keys.META_REVOKED_TOKEN + stored.token_sha256, b"")
+def _completes_replacement(context: ApplyContext, command: grants_pb2.PutGrant, revoked: bytes) -> bool:
+    """Whether the command gives a name its just-revoked token with a changed grant, as 0.3.0's `--replace` does.
+
+    A deployment that repeats the grant as it was does not count, however soon it follows the revocation.
+    """
+    if not command.may_follow_revocation or command.grant.name in context.access.by_name:
+        return False
+    former = grants_pb2.PutGrant.FromString(revoked).grant
+    is_recent = context.now_ms - former.create_time.ToMilliseconds() < _SECOND_CALL_WITHIN_MS
+    former.ClearField("create_time")
+    return is_recent and former.name == command.grant.name and former != command.grant
+
+
+def _remember_revoked(context: ApplyContext, token_sha256: bytes, row: bytes) -> None:
+    if token_sha256:
+        context.writer.put(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token_sha256, row)
 
 
 def _store(context: ApplyContext, stored: grants_pb2.PutGrant) -> None:

@@ -62,8 +62,9 @@ META_REMOVED = b"removed_executions"
 META_BACKFILLS = b"backfills"
 # Prefix, then a grant's name: the grant, as a serialized internal.v1.PutGrant. From level 3 on.
 META_GRANT = b"grant/"
-# Prefix, then a token's hash: the token has been revoked or replaced. The value is empty. Only a command that
-# reinstates the token deletes the row. From level 4 on.
+# Prefix, then a token's hash: the token has been revoked or replaced. After a replacement the value is empty. After a
+# revocation it is the former internal.v1.PutGrant, with the time of the revocation as the grant's create_time. The row
+# is deleted when the token gets a grant again. From level 4 on.
 META_REVOKED_TOKEN = b"revoked_token/"
 # A value of raftsched.v1.AccessMode (u8); absent means open. The row can exist from level 3 on.
 META_ACCESS_MODE = b"access_mode"

@@ -13,6 +13,7 @@ from raftsched.cli.main import main
 from raftsched.client import AccessMode, Client, GrantKind, JobSpec, Node, Role
 from raftsched.client.errors import InvalidField, NameTaken, PermissionDenied, Unauthenticated
 from raftsched.model import levels
+from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
 from tests.unit.api.access.support import NOW, Teams
 from tests.unit.api.http.support import serving_http
@@ -46,10 +47,11 @@ async def role_of(teams: Teams, token: str) -> Role | None:
 
 
 @both_levels
-async def test_the_last_admin_who_can_sign_in_and_never_expires_is_not_revoked(tmp_path: Path, level: int) -> None:
+async def test_the_last_admin_who_can_sign_in_is_not_revoked(tmp_path: Path, level: int) -> None:
     async with enforcing(tmp_path, level) as teams:
         await teams.token(Role.ADMIN, "shop")
         await teams.token(Role.ADMIN, "", expires_in=HOUR)
+        teams.api.core.now_ms += 3_600_000
         await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.ADMIN)
         await teams.admin.grant_role(GrantKind.CERTIFICATE, "CN=ops", Role.ADMIN)
         with pytest.raises(InvalidField, match="lock everybody out"):
@@ -58,6 +60,51 @@ async def test_the_last_admin_who_can_sign_in_and_never_expires_is_not_revoked(t
         await teams.admin.revoke("root")
         with pytest.raises(InvalidField, match="lock everybody out"):
             await teams.admin.set_access_mode(AccessMode.ENFORCE)
+
+
+@both_levels
+async def test_an_admin_who_expires_is_enough_with_a_warning(tmp_path: Path, level: int) -> None:
+    async with enforcing(tmp_path, level) as teams:
+        assert "no admin token" not in (await run(teams, "auth enforce")).stderr
+        token = await teams.token(Role.ADMIN, "", expires_in=HOUR)
+        revoked = await run(teams, "token revoke root")
+        await (await teams.using(token)).set_access_mode(AccessMode.OPEN)
+        words = ["--node", teams.api.address, "auth", "enforce"]
+        for result in (revoked, await asyncio.to_thread(CliRunner().invoke, main, words)):
+            assert (result.exit_code, "no admin token is valid after" in result.stderr) == (0, True)
+
+
+async def test_only_an_older_client_gets_a_just_revoked_token_back_with_a_changed_grant(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams, serving_http(teams.api) as http:
+
+        async def create(name: str, role: str) -> int:
+            body = {"name": name, "role": role, "token_sha256": token_hash("w" * 32).hex()}
+            return (await http.send("POST /api/grants", body, authorization=f"Bearer {teams.admin_token}")).status
+
+        await create("w", "VIEWER")
+        await teams.admin.revoke("w")
+        for replace in (False, True):
+            with pytest.raises(InvalidField, match="revoked"):
+                await teams.admin.create_token("w", Role.EDITOR, token="w" * 32, replace=replace)
+        assert [await create("w", "VIEWER"), await create("other", "EDITOR")] == [400, 400]
+        await teams.admin.create_token("w", Role.VIEWER)
+        assert await create("w", "EDITOR") == 400
+        await teams.admin.revoke("w")
+        await create("w", "EDITOR")
+        assert await role_of(teams, "w" * 32) == Role.EDITOR
+        await teams.admin.revoke("w")
+        teams.api.core.now_ms += 30_000
+        assert await create("w", "VIEWER") == 400
+
+
+async def test_a_replaced_token_is_called_revoked_under_every_name(tmp_path: Path) -> None:
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        old = await teams.token(Role.VIEWER)
+        await teams.admin.create_token("t1", Role.VIEWER, namespace="shop", replace=True, overlap=HOUR)
+        teams.api.core.now_ms += 3_600_000
+        for name in ("t1", "other"):
+            with pytest.raises(InvalidField, match="revoked"):
+                await teams.admin.create_token(name, Role.VIEWER, token=old)
 
 
 async def test_a_node_that_enforces_roles_by_itself_keeps_an_admin_too(tmp_path: Path) -> None:
@@ -76,7 +123,7 @@ async def test_a_node_that_enforces_roles_by_itself_keeps_an_admin_too(tmp_path:
 
 async def test_an_admin_replaces_its_own_token_but_not_by_a_lesser_one(tmp_path: Path) -> None:
     async with enforcing(tmp_path, levels.LEVEL_4) as teams:
-        for lesser in ("--role editor", "--role admin --namespace shop", "--role admin --expires-in 1d"):
+        for lesser in ("--role editor", "--role admin --namespace shop"):
             assert "lock everybody out" in (await run(teams, f"token create root --replace {lesser}")).output
         assert "add --replace" in (await run(teams, "token create root --role admin")).output
         new = (await run(teams, "token create root --role admin --replace")).stdout.strip()

@@ -193,6 +193,15 @@ async def test_an_alarm_is_named_once(harness: Harness) -> None:
     assert await summaries(harness) == ["Recorded."]
 
 
+async def test_an_expiring_token_is_announced_but_is_no_problem(harness: Harness) -> None:
+    await harness.create(delay=HOUR)
+    alarm = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_GRANT_EXPIRING, grant="ci", message="It expires.")
+    report = alerting_pb2.ReportAlerts(seen_index=harness.core.machine.applied_index, seen_term=1, raised=[alarm])
+    harness.core.apply(Command(report_alerts=report))
+    assert await problems(harness) == []
+    assert "the expiry of 1 grant" in (await harness.client.health(linearizable=True)).summary
+
+
 async def test_a_node_that_is_not_serving_reports_only_node_problems(harness: Harness) -> None:
     await harness.ready()
     harness.core.health = cluster_pb2.NODE_HEALTH_DIVERGED

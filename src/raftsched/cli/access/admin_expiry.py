@@ -1,0 +1,31 @@
+"""Warns when a command leaves a cluster with only admin tokens that expire."""
+
+from collections.abc import Iterable
+
+import click
+
+from raftsched.client import Grant, GrantKind, Role, SyncClient
+from raftsched.client.errors import PermissionDenied, Unauthenticated
+
+
+def is_cluster_admin(grant: Grant) -> bool:
+    return grant.role == Role.ADMIN and not grant.namespace
+
+
+def cluster_admins(client: SyncClient) -> list[Grant]:
+    """Returns the admins of all namespaces, or none if the caller may not list them."""
+    try:
+        return [one for one in client.grants(linearizable=True) if is_cluster_admin(one)]
+    except (Unauthenticated, PermissionDenied):
+        return []
+
+
+def warn_if_all_expire(admins: Iterable[Grant]) -> None:
+    """A person or a certificate that never expires does not prevent the warning, since it may be unable to sign in."""
+    ends = [one.expire_time for one in admins if one.kind == GrantKind.TOKEN or one.expire_time]
+    if ends and all(ends):
+        click.echo(
+            f"warning: no admin token is valid after {max(filter(None, ends)):%Y-%m-%d %H:%M} UTC, which can lock"
+            " everybody out; before then, run: raftsched token create --role admin NAME",
+            err=True,
+        )
