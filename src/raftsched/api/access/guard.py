@@ -58,11 +58,12 @@ class RefusalLog:
         # One entry for each caller and method, least recently refused first.
         self._entries: dict[tuple[bytes, str], Refusal] = {}
 
-    def note(self, caller: Caller, call: str, message: str, now_ms: int) -> None:
+    def note(self, caller: Caller, call: str, message: str, now_ms: int, *, is_repeated: bool = False) -> None:
+        """Records a call. `is_repeated` says that this very call was noted before, so that it does not count twice."""
         key = caller.SerializeToString(), call
         entry = self._entries.pop(key) if key in self._entries else Refusal(caller=caller, call=call)
         self._entries[key] = entry
-        entry.count += 1
+        entry.count = max(entry.count, 1) if is_repeated else entry.count + 1
         entry.message = clipped(message, MESSAGE_MAX_BYTES)
         entry.last_time.FromMilliseconds(now_ms)
         if len(self._entries) > MAX_REFUSALS:
@@ -128,8 +129,8 @@ class Call:
         self.mode = guard.mode_for(context)
         # The request that was authorized. For a client stream, this is the first message.
         self.request: Message | None = None
-        # In OBSERVE mode: whether the call is in the RefusalLog already. Each call counts once, with its first reason.
-        self.is_recorded = False
+        # In OBSERVE mode: the reason with which the call is in the RefusalLog, or "". Each call counts only once.
+        self.recorded = ""
         # In OBSERVE mode: the "not found" error with which ENFORCE would end the call. It is a change only if the call
         # succeeds.
         self.not_found: RaftschedError | None = None
@@ -292,7 +293,7 @@ class Guard:
         """Records the call if ENFORCE would not have given it this response."""
         self.record(call, str(call.not_found or ""))
         grant = call.identity.grant
-        if call.is_recorded or grant is None or not grant.namespace or not required_roles.rule_of(call.method).reads:
+        if call.recorded or grant is None or not grant.namespace or not required_roles.rule_of(call.method).reads:
             return
 
         async def copied(_request: Any, _context: RpcContext) -> Any:
@@ -384,9 +385,20 @@ class Guard:
 
     def record(self, call: Call, message: str) -> None:
         """Adds the call to the RefusalLog, unless `message` is empty or the call is there already."""
-        if message and not call.is_recorded:
-            call.is_recorded = call.mode == ACCESS_MODE_OBSERVE
+        if message and not call.recorded:
+            call.recorded = message if call.mode == ACCESS_MODE_OBSERVE else ""
             self.refusals.note(call.caller, required_roles.call_name(call.method), message, self.now_ms())
+
+    def current_refusals(self) -> list[Refusal]:
+        """Returns the records, newest first. A recorded stream that is still open has the present time.
+
+        A worker makes one call that lasts for days. Its record must neither look settled nor give way to newer ones.
+        """
+        for call in self._streams:
+            if call.recorded:
+                name = required_roles.call_name(call.method)
+                self.refusals.note(call.caller, name, call.recorded, self.now_ms(), is_repeated=True)
+        return self.refusals.newest_first()
 
     @contextmanager
     def recording_refusals(self, call: Call) -> Iterator[None]:
@@ -493,8 +505,9 @@ class Guard:
                 reason = error
             if now.mode == ACCESS_MODE_OBSERVE:
                 self._check_quota(now, partial(self._quotas.check_streams, now.caller))
+                self.record(now, str(now.not_found or ""))
             if reason is None and (asked != call.request or now.identity.grant not in (None, call.identity.grant)):
                 reason = NodeNotReady("The access rules have changed; open the stream again.")
             if reason is not None and call in self._streams:
                 self._streams[call](reason)
-            call.mode, call.identity = now.mode, now.identity
+            call.mode, call.identity, call.caller, call.recorded = now.mode, now.identity, now.caller, now.recorded

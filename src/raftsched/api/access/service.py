@@ -47,7 +47,9 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         put.overlap_ms = _validated_overlap_ms(request, put.grant)
         if request.reinstate and not request.token_sha256:
             raise InvalidField("needs the revoked token; give its token_sha256", field="reinstate")
-        observe(context, partial(self._rehearse, put.grant.name if request.replace else "", put.grant))
+        taken = self._gate.core.machine.access.by_name.get(put.grant.name)
+        replaces = taken is not None and (request.replace or grants.has_expired(taken.grant, self._guard.now_ms()))
+        observe(context, partial(self._rehearse, put.grant.name if replaces else "", put.grant))
         if (own := _namespace_admin(context)) is not None:
             grant_changes.keep_within(put.grant, own)
         if request.replace or request.reinstate:
@@ -150,7 +152,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         self, _request: access_pb2.ListRefusalsRequest, _context: RpcContext
     ) -> access_pb2.ListRefusalsResponse:
         known = await self._gate.core.status()
-        return access_pb2.ListRefusalsResponse(node=known.node_id, refusals=self._guard.refusals.newest_first())
+        return access_pb2.ListRefusalsResponse(node=known.node_id, refusals=self._guard.current_refusals())
 
     def _rehearse(self, ended: str, new: Grant | None, own: Grant) -> str:
         """Says what enforcing would do to a call by `own` that ends the grant named `ended`, and creates `new`.
@@ -160,6 +162,8 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if grants.is_cluster_admin(own):
             return ""
         if (stored := self._gate.core.machine.access.by_name.get(ended)) is not None:
+            if stored.grant.namespace != own.namespace:
+                return f"With roles enforced, {own.name} cannot revoke or replace {ended}, of another namespace."
             grant_changes.require_within(stored.grant, own)
         if new is None:
             return ""

@@ -39,7 +39,7 @@ def auth() -> None:
     """Switch the checks of tokens and roles on or off.
 
     A new cluster is open: every caller may do everything. To secure it, create tokens and distribute them, run `auth
-    observe` until it lists no caller, and then run `auth enforce`.
+    observe` until it lists no recent call, and then run `auth enforce`.
     """
 
 

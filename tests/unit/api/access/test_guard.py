@@ -66,7 +66,7 @@ async def test_observe_mode_records_refusals_and_changes_no_request(teams: Teams
     assert {job.namespace for job in listed.jobs} == {"shop", "bank"}
     noted = [(one.caller.name, one.call, one.count) for one in await teams.admin.refusals()]
     of_viewer = [("t1", "ListJobs", 1), ("t1", "PauseJob", 1), ("t1", "GetJob", 1)]
-    assert noted == [*of_viewer, ("old-script", "CreateJob", 2), ("", "WatchEvents", 1)]
+    assert noted == [("", "WatchEvents", 1), *of_viewer, ("old-script", "CreateJob", 2)]
     await teams.admin.set_access_mode(AccessMode.ENFORCE)
     assert await end_of(stream) == "UNAUTHENTICATED"
 

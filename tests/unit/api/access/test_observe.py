@@ -1,9 +1,11 @@
 """OBSERVE mode records every call that ENFORCE would change. Only admins see which ports are open."""
 
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
+from raftsched.api.access import guard as guard_module
 from raftsched.client import AccessMode, GrantKind, Role
 from raftsched.v1 import access_pb2, access_pb2_grpc, cluster_pb2, job_pb2
 from tests.unit.api.access.support import Teams, bearer, watching
@@ -62,6 +64,29 @@ async def test_the_limits_of_a_namespaces_admin_are_recorded(teams: Teams) -> No
         9_000,
         {("t1", "CreateGrant"), ("t1", "RevokeGrant")},
     )
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_taking_the_name_of_another_namespaces_grant_is_recorded(teams: Teams, has_expired: bool) -> None:
+    admin = await teams.client(Role.ADMIN, queues=["*"])
+    await teams.token(Role.VIEWER, "bank", expires_in=timedelta(seconds=1 if has_expired else 3_600))
+    await teams.admin.set_access_mode(AccessMode.OBSERVE)
+    teams.api.core.now_ms += 2_000
+    await admin.create_token("t2", Role.VIEWER, namespace="shop", replace=not has_expired)
+    assert "cannot revoke or replace t2" in (await recorded(teams))["t1", "CreateGrant"]
+
+
+async def test_an_open_stream_stays_listed_as_recent(teams: Teams, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(guard_module, "MAX_REFUSALS", 1)
+    await teams.admin.set_access_mode(AccessMode.OBSERVE)
+    stream = await watching(teams.api, "unknown")
+    (first,) = await teams.admin.refusals()
+    teams.api.core.now_ms += 5_000
+    (later,) = await teams.admin.refusals()
+    assert (later.count, later.last_time - first.last_time) == (1, timedelta(seconds=5))
+    await teams.api.jobs.ListJobs(job_pb2.ListJobsRequest())
+    assert [(one.call, one.count) for one in await teams.admin.refusals()] == [("WatchEvents", 1)]
+    assert stream.cancel()
 
 
 @pytest.mark.parametrize(("role", "namespace"), [(Role.EDITOR, ""), (Role.ADMIN, "shop")])
