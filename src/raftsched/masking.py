@@ -70,12 +70,17 @@ def _plain_or_escaped(character: str) -> str:
     """Returns a pattern for one character. Encoders of URLs, JSON and HTML differ in which characters they escape."""
     if _WORD.match(character):
         return character
+    # In a query or a form, "+" stands for a space, so decoding or encoding turns one into the other.
+    return f"(?:{'|'.join(map(_escapes, '+ ' if character in '+ ' else character))})"
+
+
+def _escapes(character: str) -> str:
     code = ord(character)
     in_url = "".join(f"%(?:25)*{byte:02x}" for byte in character.encode(errors="replace"))
     escapes = rf"{in_url}|\\{{1,4}}u{code:04x}|&#x0*{code:x};|&#0*{code};"
     backslashes = r"\\{0,4}" if character in "/\"'" else ""
     plain = "|".join(map(re.escape, dict.fromkeys((html.escape(character), character))))
-    return f"(?:(?i:{escapes})|{backslashes}(?:{plain}))"
+    return f"(?i:{escapes})|{backslashes}(?:{plain})"
 
 
 # For each setting, the spellings of its latest values. Any thread may add or read. There is no lock, which a fork could
@@ -147,6 +152,9 @@ def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterato
     """Yields the secret as URLs, JSON, HTML and Python write it. `label` is the pattern that precedes it."""
     if not secret or any(form.fullmatch(secret) for _, form in _FORMS):
         return
+    # Base64 is the same secret without its padding, which a parser of "name=value" may drop.
+    if secret.endswith("="):
+        yield from _spellings(secret.rstrip("="), label, needs_label=needs_label)
     needed_label = label if needs_label or _ORDINARY.fullmatch(secret) else ""
     in_json, encoded = json.dumps(secret)[1:-1], secret.encode(errors="replace")
     in_urls = quote(encoded), quote(encoded, safe=""), quote_plus(encoded)

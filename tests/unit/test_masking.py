@@ -45,6 +45,8 @@ def _only_one_secret(monkeypatch: pytest.MonkeyPatch) -> None:
         r"k3y/with\u002B\"odd\"\u003csigns\u003e",
         r"k3y\\/with+\\\"odd\\\"<signs>",
         "k3y&#x2F;with&#43;&#034;odd&#034;&lt;signs&gt;",
+        'k3y/with "odd"<signs>',
+        "k3y%2Fwith%20%22odd%22%3Csigns%3E",
         ISSUED_TOKEN,
         "whsec_" + base64.b64encode(bytes(32)).decode(),
         pytest.param(PRIVATE_KEY.strip(), id="private key"),
@@ -80,6 +82,11 @@ def test_the_parts_of_a_header_are_masked_alone() -> None:
         "h", {"Authorization": f"Basic {login}", "Cookie": "a=b; id=cookie-17", "X": "Key key-0017"}
     )
     assert masking.mask(f"{login} pass-word cookie-17 key-0017") == "*** *** *** ***"
+
+
+def test_base64_is_masked_without_its_padding() -> None:
+    masking.register("padded", "Zm9v+YmFy/cXV4+MTIzNA==")
+    assert masking.mask("Zm9v+YmFy/cXV4+MTIzNA, Zm9v YmFy/cXV4 MTIzNA==") == "***, ***"
 
 
 def test_rotating_one_setting_keeps_the_others_and_bounds_memory() -> None:
