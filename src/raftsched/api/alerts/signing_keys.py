@@ -9,6 +9,7 @@ import re
 
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings
+from raftsched.saved_text import decode_text
 from raftsched.v1.alert_pb2 import AlertChannel
 
 _PREFIX = "whsec_"
@@ -51,7 +52,7 @@ def _read(name: str, settings: AlertSettings) -> str:
         if not path.is_file():
             raise _wrong_file("names no file in this node's secrets_dir")
         with path.open("rb") as file:
-            return file.read(_FILE_MAX_BYTES).decode("utf-8-sig", errors="replace").strip()
+            return decode_text(file.read(_FILE_MAX_BYTES)).strip()
     except OSError as error:
         raise _wrong_file(f"names a file that this node cannot read: {error.strerror}") from None
 

@@ -19,12 +19,12 @@ from raftsched.cli.apply.outline import (
 )
 from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.text_files import (
-    decode_text,
     has_undecoded,
     read_file,
     with_unix_line_ends,
     without_undecoded,
 )
+from raftsched.saved_text import decode_text
 
 _MAX_FILE_MIB = 64
 _PASTED_BLANK = re.compile(r"(^|[:=]) *\u00a0|\u00a0=", re.MULTILINE)

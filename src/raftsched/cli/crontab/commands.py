@@ -28,7 +28,7 @@ from raftsched.cli.crontab.jobs import (
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
 from raftsched.cli.parsing.scope import refuse_doubtful_options
-from raftsched.cli.parsing.text_files import decode_text, read_file
+from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, WholeNumber, local_zone_name, wall_clock_ms
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.output import escape_controls, local_time, print_table, shortened
@@ -37,6 +37,7 @@ from raftsched.cli.printing.responses import print_response
 from raftsched.cli.worker.shell_handler import read_payload
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName
+from raftsched.saved_text import decode_text
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1

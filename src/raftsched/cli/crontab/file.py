@@ -8,8 +8,9 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from raftsched.cli.parsing.text_files import decode_text, has_undecoded, without_undecoded
+from raftsched.cli.parsing.text_files import has_undecoded, without_undecoded
 from raftsched.model.cron_dialects import weekday_warning
+from raftsched.saved_text import decode_text
 
 DIALECTS = ("debian", "cronie", "busybox")
 

@@ -13,10 +13,11 @@ import click
 
 from raftsched import masking
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.parsing.text_files import decode_text, read_file
+from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import HomePath, parse_address
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
+from raftsched.saved_text import token_lines
 
 MIN_TOKEN_LENGTH = 16
 _PATH = HomePath(path_type=Path)
@@ -94,16 +95,16 @@ def _existing(path: Path) -> Path:
 
 
 def read_token(path: Path) -> str:
-    """Returns the token in a file, which must be its only line apart from blank lines and comments ("# text").
+    """Returns the token in a file, which must be its only line apart from blank lines and comments.
 
     Raises ValueError, whose message never contains the token. It has the path only if that names a readable file,
     in case the user gave the token itself instead of a file name.
     """
     try:
-        lines = [line.strip() for line in decode_text(read_file(path, max_mib=1)).splitlines()]
+        lines = token_lines(read_file(path, max_mib=1))
     except ValueError as error:
         raise ValueError(f"it must name a readable file: {error}") from None
-    token = "\n".join(line for line in lines if line and line.split()[0] != "#")
+    token = "\n".join(lines)
     if len(token) < MIN_TOKEN_LENGTH or not re.fullmatch(r"[!-~]+", token):
         raise ValueError(
             f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks;"

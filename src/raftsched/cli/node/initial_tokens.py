@@ -8,10 +8,11 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
-from raftsched.cli.parsing.text_files import decode_text, read_file, with_unix_line_ends
+from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends
 from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
+from raftsched.saved_text import decode_text
 from raftsched.v1 import access_pb2
 
 _KEYS = ("role", "sha256", "namespace", "queues")

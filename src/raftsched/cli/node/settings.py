@@ -17,7 +17,7 @@ from typing import Any
 from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.parsing.amounts import read_duration_ms
-from raftsched.cli.parsing.text_files import decode_text, has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.parsing.text_files import has_undecoded, read_file, with_unix_line_ends
 from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address, parse_size
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
@@ -25,6 +25,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
 from raftsched.node.config import BOOTSTRAP_WAIT_MS, DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
 from raftsched.node.credentials.cluster_secret import read_secrets
+from raftsched.saved_text import decode_text
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")

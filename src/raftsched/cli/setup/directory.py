@@ -9,6 +9,7 @@ The tokens exist only in the environment files. The nodes get their hashes, in `
 
 import json
 import os
+import re
 import secrets
 import shlex
 import tempfile
@@ -22,11 +23,14 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.setup.addresses import NodeAddress
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
+from raftsched.saved_text import decode_text
 from raftsched.store.files.durable import make_directory, sync_directory
 
 ADMIN, APPLICATION, WORKERS = "admin", "application", "workers"
 _CA_DAYS, _CERTIFICATE_DAYS = 3_650, 365
 _PUBLIC, _SECRET = 0o644, 0o600
+# As in a shell, the value ends at its closing quote or at a blank, which a comment may follow.
+_TOKEN_LINE = re.compile(r"""\s*(?:export\s+)?RAFTSCHED_TOKEN=\s*(["']?)(?P<token>[^\s"']\S*?)\1(?:\s|$)""")
 # The directory that cluster/systemd/raftsched-node.service lets a node write to.
 _SERVICE_DATA_DIR = "/var/lib/raftsched"
 
@@ -67,10 +71,9 @@ class ClusterDirectory:
     def token(self, name: str) -> str:
         """Returns the token in an environment file. Raises Failure or OSError."""
         file = self.environment_file(name)
-        for line in reversed(file.read_text(errors="replace").splitlines()):
-            variable, _, value = line.partition("=")
-            if variable == "RAFTSCHED_TOKEN" and (token := value.strip("\"' ")):
-                return token
+        for line in reversed(decode_text(file.read_bytes()).splitlines()):
+            if assignment := _TOKEN_LINE.match(line):
+                return assignment["token"]
         raise Failure(f"{file} has no line RAFTSCHED_TOKEN=TOKEN", exit_code=USAGE)
 
     def create(self, plan: Plan) -> None:

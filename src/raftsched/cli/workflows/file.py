@@ -14,10 +14,11 @@ from raftsched.cli.apply.outline import (
     refuse_fence,
 )
 from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table, warn_at
-from raftsched.cli.parsing.text_files import decode_text, has_undecoded, with_unix_line_ends
+from raftsched.cli.parsing.text_files import has_undecoded, with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
+from raftsched.saved_text import decode_text
 
 # The depth limit is generous, since payloads may be deeply nested, but it must protect Python's recursive JSON encoder.
 _MAX_DEPTH = 500

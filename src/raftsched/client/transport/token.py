@@ -10,6 +10,7 @@ from pathlib import Path
 
 from raftsched import masking
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated
+from raftsched.saved_text import token_lines
 
 logger = logging.getLogger(__name__)
 
@@ -82,12 +83,12 @@ def _warn_if_overridden(path: str, variable: str, used: _Header) -> None:
 def _read(path: str) -> _Header:
     field = "RAFTSCHED_TOKEN_FILE"
     try:
-        with Path(os.path.expanduser(path)).open(encoding="utf-8-sig", errors="replace") as file:
-            lines = [line.split() for line in file.read(_FILE_MAX_BYTES).splitlines()]
+        with Path(os.path.expanduser(path)).open("rb") as file:
+            lines = token_lines(file.read(_FILE_MAX_BYTES))
     except OSError as error:
         # The message omits the path, because it may really be a token that was put into the wrong variable.
         raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
-    words = [word for line in lines if line[:1] != ["#"] for word in line]
+    words = [word for line in lines for word in line.split()]
     if len(words) != 1:
         raise InvalidField("must name a file that holds one token and nothing else", field=field)
     return _metadata(words[0], field)

@@ -1,0 +1,44 @@
+"""Every reader of a token or secret takes its file as editors and shells save it."""
+
+from pathlib import Path
+
+import pytest
+
+from raftsched.cli.node.http_options import read_token
+from raftsched.cli.setup.directory import ClusterDirectory
+from raftsched.client.transport.token import TokenSource
+from raftsched.node.credentials.cluster_secret import read_secrets
+
+SECRET = "s3cret-" * 5
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("comment", ["", "# since May", "#comment", "#für 上海", "#" * 40, "#" + "-" * 40])
+@pytest.mark.parametrize("secret", [SECRET, f"{SECRET}#1"])
+def test_encodings_and_comments(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str, comment: str, secret: str
+) -> None:
+    file = tmp_path / "token"
+    file.write_bytes(f"{comment}\r\n{secret}\r\n".encode(encoding))
+    monkeypatch.setenv("RAFTSCHED_TOKEN_FILE", str(file))
+    assert TokenSource().metadata() == (("authorization", f"Bearer {secret}"),)
+    assert read_token(file) == secret
+    assert read_secrets(file.read_bytes()) == (secret,)
+
+
+def test_a_secret_may_begin_like_a_comment(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    file = tmp_path / "token"
+    file.write_text(f"# since May\n#{SECRET}\n")
+    assert (read_token(file), read_secrets(file.read_bytes())) == (f"#{SECRET}", (f"#{SECRET}",))
+    assert not caplog.text
+    assert read_secrets(f"{SECRET}\n#{SECRET}".encode()) == (SECRET, f"#{SECRET}")
+    assert "line 2 of the cluster secret file is a secret" in caplog.text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("line", ["export RAFTSCHED_TOKEN=new", "  RAFTSCHED_TOKEN='new'", "RAFTSCHED_TOKEN=new # May"])
+def test_the_last_token_of_an_environment_file_counts(tmp_path: Path, encoding: str, line: str) -> None:
+    files = ClusterDirectory(tmp_path)
+    text = f"RAFTSCHED_TOKEN=old\r\n{line}\r\n#RAFTSCHED_TOKEN=older\r\n"
+    files.environment_file("admin").write_bytes(text.encode(encoding))
+    assert files.token("admin") == "new"
