@@ -460,7 +460,8 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         with (
             quiet_logs(),
             small_steps(),
-            slow_moves(),
+            # The previous release replays the log of an upgrade, and moves lanes at full speed.
+            nullcontext() if simulation.settings.upgrade_share else slow_moves(),
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
