@@ -392,7 +392,7 @@ class Guard:
     def current_refusals(self) -> list[Refusal]:
         """Returns the records, newest first. A recorded stream that is still open has the present time.
 
-        A worker makes one call that lasts for days. Its record must neither look settled nor give way to newer ones.
+        A worker makes one call that lasts for days. Its record must neither look old nor give way to newer ones.
         """
         for call in self._streams:
             if call.recorded:
