@@ -30,6 +30,8 @@ class PeerView:
     is_silent: bool = False
     # The ports in the peer's latest report, or None if the report has none. The message is shared: do not change it.
     ports: NodePorts | None = field(default=None, hash=False)
+    # The ids of the cluster secrets in that report.
+    secret_ids: tuple[bytes, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -389,6 +389,7 @@ class Engine:
         """Returns the serialized report to attach to the next message to a member, or b"" if none is due."""
         if not self._reports.take_due(node_id, self.clock.monotonic()):
             return b""
+        credentials = self.credential_status()
         return report_pb2.NodeReport(
             applied_index=self.machine.applied_index,
             state_digest=self.machine.digest,
@@ -398,7 +399,8 @@ class Engine:
             http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
             health=self.health if self.machine.level >= LEVEL_2 else 0,
             low_space_bytes=self.disk_watch.low_space_bytes,
-            ports=own_ports(self._config, self.credential_status()),
+            ports=own_ports(self._config, credentials),
+            secret_ids=credentials.secret_ids,
         ).SerializeToString()
 
     def _update_may_lead(self) -> None:
@@ -465,6 +467,7 @@ class Engine:
     def view(self) -> ClusterView:
         """Returns this node's current view of the cluster."""
         replica, machine = self.replica, self.machine
+        credentials = self.credential_status()
         return ClusterView(
             node_id=self._config.node_id,
             leader_id=replica.leader_id,
@@ -475,7 +478,9 @@ class Engine:
             first_log_index=replica.first_log_index,
             digest=machine.digest.hex(),
             now_ms=machine.now_ms,
-            peers=self._notes.views(replica, own_ports(self._config, self.credential_status()), self.clock.monotonic()),
+            peers=self._notes.views(
+                replica, own_ports(self._config, credentials), credentials.secret_ids, self.clock.monotonic()
+            ),
             health=self.health,
             cluster_id=self._config.cluster_id,
             version=VERSION,

@@ -140,6 +140,7 @@ class _Note(NamedTuple):
     http_url: str = ""
     health: int = 0
     ports: NodePorts | None = None
+    secret_ids: tuple[bytes, ...] = ()
 
 
 class PeerNotes:
@@ -156,9 +157,11 @@ class PeerNotes:
 
     def reported(self, node_id: int, report: report_pb2.NodeReport, now_s: float) -> None:
         ports = report.ports if report.HasField("ports") else None
-        self._notes[node_id] = _Note(now_s, report.http_url, report.health, ports)
+        self._notes[node_id] = _Note(now_s, report.http_url, report.health, ports, tuple(report.secret_ids))
 
-    def views(self, replica: Replica, own_ports: NodePorts, now_s: float) -> tuple[PeerView, ...]:
+    def views(
+        self, replica: Replica, own_ports: NodePorts, own_secret_ids: tuple[bytes, ...], now_s: float
+    ) -> tuple[PeerView, ...]:
         """Returns the status of every member, including this node."""
         connected = replica.connected_ids
         matches = replica.match_indexes if replica.is_leader else {}
@@ -173,6 +176,7 @@ class PeerNotes:
                 health=note.health,
                 is_silent=now_s - note.reported_s > SILENT_AFTER_S,
                 ports=own_ports if node_id == self._node_id else note.ports,
+                secret_ids=own_secret_ids if node_id == self._node_id else note.secret_ids,
             )
             for node_id, member in replica.membership.members.items()
             for note in [self._notes.get(node_id, self._never_reported)]

@@ -15,6 +15,8 @@ from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OBSERVE, AccessMode
 from raftsched.v1.cluster_pb2 import PORT_CALLERS_ANYONE, NodePorts, Port, Protection, ProtectionGap
 
+# Advice may be followed twice. With `set -C`, the shell refuses to overwrite a credential that is in use.
+_NEW_FILES = "umask 077; set -C"
 _RESTART = "raftsched node --config node.toml"
 _WITH_SECRET = f"{_RESTART} --cluster-secret-file cluster.secret"
 _CLIENTS_FOLLOW = (
@@ -33,7 +35,7 @@ def assess(members: Sequence[PeerView], mode: int, *, has_admin: bool) -> Protec
     unknown = [node.node for node in nodes if not node.HasField("client")]
     hosts = {member.node_id: split_address(member.address)[0] for member in members}
     openings = [*_open_peer_ports(known), *_missing_roles(known, mode, has_admin), *_missing_tls(known, hosts)]
-    gaps = [*openings, *_differences(known)]
+    gaps = [*_unshared_secrets([one for one in members if one.node_id not in unknown]), *openings, *_differences(known)]
     for gap in gaps:
         gap.warning = gap.kind == cluster_pb2.PROTECTION_GAP_KIND_DIFFERENCE or not _is_open_on_purpose(known)
     if unknown:
@@ -99,6 +101,24 @@ def _unknown_nodes(unknown: Sequence[int]) -> ProtectionGap:
     )
 
 
+def _unshared_secrets(members: Sequence[PeerView]) -> Iterator[ProtectionGap]:
+    """Yields a gap if two members have cluster secrets, but none in common. The line none hides that until it goes."""
+    having = [member for member in members if member.secret_ids]
+    for model in having:
+        if others := [other.node_id for other in having if set(model.secret_ids).isdisjoint(other.secret_ids)]:
+            yield ProtectionGap(
+                kind=cluster_pb2.PROTECTION_GAP_KIND_DIFFERENCE,
+                nodes=others,
+                summary=f"The nodes differ: node {model.node_id} shares no cluster secret with {_named(others)}.",
+                next_step=(
+                    f"Add the secret of node {model.node_id} to the cluster secret file of every node. Remove no line,"
+                    " not even none, until this warning is gone, or the nodes cannot connect."
+                ),
+                command="raftsched cluster status",
+            )
+            return
+
+
 def _open_peer_ports(known: Sequence[NodePorts]) -> Iterator[ProtectionGap]:
     open_nodes = [node.node for node in known if node.peer.callers == PORT_CALLERS_ANYONE]
     if not open_nodes:
@@ -107,10 +127,10 @@ def _open_peer_ports(known: Sequence[NodePorts]) -> Iterator[ProtectionGap]:
     having = [node.node for node in known if node.has_cluster_secret]
     if not having:
         next_step = (
-            "Create a cluster secret, copy the file to every node, name it in the setting cluster_secret_file, and"
+            "Create one cluster secret, copy the file to every node, name it in the setting cluster_secret_file, and"
             " restart one node at a time."
         )
-        command = "(umask 077; raftsched certs secret > cluster.secret; echo none >> cluster.secret)"
+        command = f"({_NEW_FILES}; raftsched certs secret > cluster.secret && echo none >> cluster.secret)"
     elif lacking:
         next_step = (
             f"Copy the cluster secret file of node {having[0]} to {_named(lacking)}, name it in the setting"
@@ -118,7 +138,7 @@ def _open_peer_ports(known: Sequence[NodePorts]) -> Iterator[ProtectionGap]:
         )
         command = _WITH_SECRET
     else:
-        next_step = "Once every node has the cluster secret, remove the line none from its file on every node."
+        next_step = "Once every node has the same cluster secret, remove the line none from its file on every node."
         command = "sed -i '/^none/d' cluster.secret"
     yield ProtectionGap(
         kind=cluster_pb2.PROTECTION_GAP_KIND_PEER_PORT,
@@ -149,7 +169,7 @@ def _missing_roles(known: Sequence[NodePorts], mode: int, has_admin: bool) -> It
         summary += f" The nodes differ: roles are enforced only on {_named(enforcing)}."
     if not has_admin:
         next_step = "Create an admin token, and name its file in RAFTSCHED_TOKEN_FILE."
-        command = "(umask 077; raftsched token create --role admin admin > admin.token)"
+        command = f"({_NEW_FILES}; raftsched token create --role admin admin > admin.token)"
     elif enforcing:
         next_step = "Check raftsched token list for tokens that you do not know, then enforce roles on all nodes."
         command = "raftsched auth enforce"

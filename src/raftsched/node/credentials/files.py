@@ -28,6 +28,8 @@ class CredentialStatus:
     # Whether the node has a cluster secret, and whether it admits only nodes that have one.
     has_secret: bool = field(default=False, kw_only=True)
     requires_secret: bool = field(default=False, kw_only=True)
+    # The ids of its cluster secrets, as the peer handshake sends them in the clear.
+    secret_ids: tuple[bytes, ...] = field(default=(), kw_only=True)
     # The files that the node has refused, and those that it uses although they fail. `warnings` has them too.
     problems: tuple[UnusableFile, ...] = ()
 
@@ -96,6 +98,7 @@ class Credentials:
             problems=(*refused, *flaws),
             has_secret=any(auth != NO_AUTH for auth in secrets),
             requires_secret=NO_AUTH not in secrets,
+            secret_ids=tuple(auth.preamble for auth in secrets if auth != NO_AUTH),
         )
 
 

@@ -21,4 +21,4 @@ NO_SECRET = CredentialStatus()
 def member(number: int, secret: CredentialStatus = NO_SECRET, host: str = "0.0.0.0", **settings: Any) -> PeerView:
     address = f"10.0.0.{number}:7100"
     config = NodeConfig(number, Path(), f"{host}:7100", {number: address}, **settings)
-    return PeerView(number, address, True, 0, ports=own_ports(config, secret))
+    return PeerView(number, address, True, 0, ports=own_ports(config, secret), secret_ids=secret.secret_ids)

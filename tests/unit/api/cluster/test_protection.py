@@ -1,5 +1,6 @@
 """The status says who may call each node's ports, and gives the next step towards a protected cluster."""
 
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,23 @@ def test_each_step_from_an_open_cluster_to_a_protected_one_names_the_next_comman
         assert (found.state, found.gaps[0].warning, command in found.gaps[0].command) == ("UNPROTECTED", True, True)
     done = protection(member(1, SECRET, tls=TLS), member(2, SECRET, tls=TLS), mode=ACCESS_MODE_ENFORCE)
     assert (done.state, done.gaps) == ("PROTECTED", ())
+
+
+def test_advice_that_is_followed_twice_keeps_the_first_credentials(tmp_path: Path) -> None:
+    for gap in protection(member(1), has_admin=False).gaps[:2]:
+        for output in ("first", "second"):
+            script = f"raftsched() {{ echo {output}; }}; {gap.command}"
+            done = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, check=False)
+            assert (done.returncode == 0) == (output == "first")
+    files = {file.name: file.read_text() for file in tmp_path.iterdir()}
+    assert files == {"cluster.secret": "first\nnone\n", "admin.token": "first\n"}
+
+
+def test_nodes_without_a_common_secret_are_named_before_the_advice_to_require_it() -> None:
+    old, both, new = (replace(OPTIONAL_SECRET, secret_ids=ids) for ids in [(b"a",), (b"a", b"b"), (b"b",)])
+    assert protection(member(1, old), member(2, both)).gaps[0].kind == "PEER_PORT"
+    gap = protection(member(1, both), member(2, old), member(3, new)).gaps[0]
+    assert (gap.warning, gap.summary) == (True, "The nodes differ: node 2 shares no cluster secret with node 3.")
 
 
 def test_an_open_cluster_on_loopback_gets_advice_and_no_warning_until_roles_are_enforced() -> None:
