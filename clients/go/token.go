@@ -2,12 +2,14 @@ package raftsched
 
 import (
 	"cmp"
+	"encoding/binary"
 	"log/slog"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf16"
 )
 
 // tokenSource supplies the token from the configuration or the environment, and reloads RAFTSCHED_TOKEN_FILE.
@@ -75,16 +77,49 @@ func readToken(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var words []string
-	for line := range strings.Lines(strings.TrimPrefix(string(content), "\ufeff")) {
-		if found := strings.Fields(line); len(found) > 0 && found[0] != "#" {
-			words = append(words, found...)
-		}
-	}
+	words := tokenWords(decodeText(content))
 	if len(words) != 1 || !isToken(words[0]) {
 		return "", invalid("RAFTSCHED_TOKEN_FILE", "must name a file that holds one token and nothing else")
 	}
 	return words[0], nil
+}
+
+// tokenWords returns the words of a token file outside its comments. A token may itself begin with "#", so "#text" is
+// a comment only if some line does not begin with "#".
+func tokenWords(text string) []string {
+	var plain, marked []string
+	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
+		switch words := strings.Fields(line); {
+		case len(words) == 0 || words[0] == "#":
+		case strings.HasPrefix(words[0], "#"):
+			marked = append(marked, words...)
+		default:
+			plain = append(plain, words...)
+		}
+	}
+	if len(plain) == 0 {
+		return marked
+	}
+	return plain
+}
+
+// decodeText decodes UTF-8, or UTF-16 with a byte order mark, and drops byte order marks.
+func decodeText(content []byte) string {
+	text := string(content)
+	var order binary.ByteOrder
+	if strings.HasPrefix(text, "\xff\xfe") {
+		order = binary.LittleEndian
+	} else if strings.HasPrefix(text, "\xfe\xff") {
+		order = binary.BigEndian
+	}
+	if order != nil && len(content)%2 == 0 {
+		units := make([]uint16, len(content)/2)
+		for i := range units {
+			units[i] = order.Uint16(content[2*i:])
+		}
+		text = string(utf16.Decode(units))
+	}
+	return strings.ReplaceAll(text, "\ufeff", "")
 }
 
 func isToken(text string) bool {

@@ -59,20 +59,31 @@ async def test_a_timed_out_write_reports_whether_it_may_have_arrived(sdk: list[s
         assert await output([*sdk, "create", "nightly", "2500"], [node.address]) == ["error OUTCOME_UNKNOWN"]
 
 
-async def test_the_token_and_the_caller_come_from_the_environment(sdk: list[str], tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("text", "encoding", "token"),
+    [
+        ("# for the shop\nsecret\n", "utf-8", "secret"),
+        ("\ufeff#shop\r\nsecret\r\n", "utf-16-le", "secret"),
+        ("\ufeff# for the shop\n#secret", "utf-16-be", "#secret"),
+    ],
+    ids=["plain", "powershell", "token like a comment"],
+)
+async def test_the_token_and_the_caller_come_from_the_environment(
+    sdk: list[str], tmp_path: Path, text: str, encoding: str, token: str
+) -> None:
     seen = []
 
     async def note(context: Any) -> None:
         seen.append(dict(context.invocation_metadata()))
 
-    (tmp_path / "token").write_text("# for the shop\nsecret\n")
+    (tmp_path / "token").write_bytes(text.encode(encoding))
     async with JobsNode() as node:
         node.script.append(note)
         variables = {"RAFTSCHED_TOKEN_FILE": str(tmp_path / "token"), "RAFTSCHED_CALLER": "Zoë"}
         assert await output(
             [*sdk, *CREATE_WITH_LONG_TIMEOUT], [node.address], http_proxy=f"http://{unused_address()}", **variables
         )
-    assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == ("Bearer secret", "Zo%C3%AB")
+    assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == (f"Bearer {token}", "Zo%C3%AB")
 
 
 async def test_a_shell_job_sends_its_token_file_and_reloads_it_after_a_refusal(sdk: list[str], tmp_path: Path) -> None:

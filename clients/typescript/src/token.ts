@@ -60,10 +60,25 @@ export function readNamedFile(variable: string, path: string): Buffer {
 }
 
 function readToken(path: string): string {
-  const content = readNamedFile(FILE_VARIABLE, path).toString();
-  const [token, ...more] = content.replace(/^\s*#([ \t].*)?$/gm, "").match(/\S+/g) ?? [];
+  const [token, ...more] = tokenWords(decodeText(readNamedFile(FILE_VARIABLE, path)));
   if (!token || more.length || !TOKEN.test(token)) {
     throw invalid(FILE_VARIABLE, "must name a file that holds one token and nothing else");
   }
   return token;
+}
+
+/**
+ * Returns the words of a token file outside its comments. A token may itself begin with "#", so "#text" is a comment
+ * only if some line does not begin with "#".
+ */
+function tokenWords(text: string): string[] {
+  const wordsWithout = (comments: RegExp) => text.replace(comments, "").match(/\S+/g);
+  return wordsWithout(/^\s*#.*$/gm) ?? wordsWithout(/^\s*#([ \t].*)?$/gm) ?? [];
+}
+
+/** Decodes UTF-8, or UTF-16 with a byte order mark. The mark stays in the text, where `\s` matches it. */
+function decodeText(content: Buffer): string {
+  const mark = content.length % 2 === 0 ? content.toString("hex", 0, 2) : "";
+  if (mark === "feff") return Buffer.from(content).swap16().toString("utf16le");
+  return content.toString(mark === "fffe" ? "utf16le" : "utf8");
 }
