@@ -28,25 +28,31 @@ def check_mode_change(by_name: Mapping[str, PutGrant], mode: int, change: SetAcc
 def check_revocation(by_name: Mapping[str, PutGrant], mode: int, revoke: RevokeGrant, now_ms: int) -> None:
     """Raises PermissionDenied or InvalidField unless the grant, which must exist, may be revoked."""
     others = dict(by_name)
-    ended = others.pop(revoke.name).grant
+    ended = others.pop(revoke.name)
     if revoke.HasField("namespace_admin"):
-        require_within(ended, revoke.namespace_admin)
+        require_within(ended, revoke.namespace_admin, now_ms)
     require_successor(others, ended, mode, revoke.sign_in, now_ms, field="name")
 
 
 def require_successor(
-    remaining: Mapping[str, PutGrant], ended: Grant, mode: int, sign_in: SignIn, now_ms: int, *, field: str
+    remaining: Mapping[str, PutGrant], ended: PutGrant, mode: int, sign_in: SignIn, now_ms: int, *, field: str
 ) -> None:
-    """Raises InvalidField if `ended` is an admin of all namespaces, and no remaining admin can sign in.
+    """Raises InvalidField if `ended` includes an admin of all namespaces, and no remaining admin can sign in.
 
     `ended` counts even if it cannot sign in at the proposing node, since it may be the last way in at another node.
     """
     is_enforced = mode == ACCESS_MODE_ENFORCE or sign_in.enforces
-    if not is_enforced or not grants.is_cluster_admin(ended) or grants.has_expired(ended, now_ms):
-        return
-    if not _has_admin(remaining, sign_in, now_ms):
-        message = f"this would lock everybody out: after {ended.name}, no admin can sign in at this node"
+    ends_admin = any(
+        grants.is_cluster_admin(one) and not grants.has_expired(one, now_ms) for one in _affected(ended, now_ms)
+    )
+    if is_enforced and ends_admin and not _has_admin(remaining, sign_in, now_ms):
+        message = f"this would lock everybody out: after {ended.grant.name}, no admin can sign in at this node"
         raise InvalidField(f"{message}; {_ADVICE}", field=field)
+
+
+def _affected(stored: PutGrant, now_ms: int) -> list[Grant]:
+    """Returns the grants that a revocation or replacement of a name affects: its own, and those in their overlap."""
+    return [stored.grant, *(one.grant for one in stored.replaced if not grants.has_expired(one.grant, now_ms))]
 
 
 def _has_admin(by_name: Mapping[str, PutGrant], sign_in: SignIn, now_ms: int) -> bool:
@@ -81,8 +87,13 @@ def keep_within(grant: Grant, own: Grant) -> None:
         grant.expire_time.CopyFrom(own.expire_time)
 
 
-def require_within(grant: Grant, own: Grant) -> None:
-    """Raises PermissionDenied unless a namespace's admin, whose grant is `own`, could have given `grant`."""
+def require_within(ended: PutGrant, own: Grant, now_ms: int) -> None:
+    """Raises PermissionDenied unless a namespace's admin, whose grant is `own`, could have given all of `ended`."""
+    for grant in _affected(ended, now_ms):
+        _require_could_give(grant, own)
+
+
+def _require_could_give(grant: Grant, own: Grant) -> None:
     given = Grant()
     given.CopyFrom(grant)
     keep_within(given, own)
@@ -91,6 +102,6 @@ def require_within(grant: Grant, own: Grant) -> None:
         given.queues[:] = grant.queues
     if given != grant:
         raise PermissionDenied(
-            f"{grant.name} has more queues, higher limits or a later expiry than {own.name} may give, so only an admin"
-            " of all namespaces may revoke or replace it."
+            f"A token of {grant.name} has more queues, higher limits or a later expiry than {own.name} may give, so"
+            " only an admin of all namespaces may revoke or replace it."
         )

@@ -164,7 +164,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if (stored := self._gate.core.machine.access.by_name.get(ended)) is not None:
             if stored.grant.namespace != own.namespace:
                 return f"With roles enforced, {own.name} cannot revoke or replace {ended}, of another namespace."
-            grant_changes.require_within(stored.grant, own)
+            grant_changes.require_within(stored, own, self._guard.now_ms())
         if new is None:
             return ""
         grant_changes.keep_within(narrowed := copy.deepcopy(new), own)

@@ -37,7 +37,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         raise InvalidField(message, field="token_sha256")
     old = access.by_name.get(name)
     if old is not None:
-        _check_replaceable(context, command, old.grant)
+        _check_replaceable(context, command, old)
     if token in access.by_hash and (owner := access.by_hash[token].name) != name:
         is_current = access.by_name[owner].token_sha256 == token
         what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
@@ -54,7 +54,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         if (old.grant.kind, old.token_sha256) == (new.grant.kind, token):
             new.grant.create_time.CopyFrom(old.grant.create_time)
         grant_changes.require_successor(
-            {**access.by_name, name: new}, old.grant, access.mode, command.sign_in, context.now_ms, field="replace"
+            {**access.by_name, name: new}, old, access.mode, command.sign_in, context.now_ms, field="replace"
         )
         if old.token_sha256 != token:
             _remember_revoked(context, old.token_sha256, b"")
@@ -111,8 +111,9 @@ def _check(command: grants_pb2.PutGrant) -> None:
         raise InvalidField("must be at most 366 days", field="overlap")
 
 
-def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, old: access_pb2.Grant) -> None:
-    """Raises NameTaken unless the command asks for a replacement or `old` has expired. Raises PermissionDenied."""
+def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, stored: grants_pb2.PutGrant) -> None:
+    """Raises NameTaken unless the command asks for a replacement or `stored` has expired. Raises PermissionDenied."""
+    old = stored.grant
     if context.level < levels.LEVEL_4:
         raise NameTaken(f"A grant has the name {old.name!r}; revoke it, or choose another name.", field="grant.name")
     if not command.replace and not grants.has_expired(old, context.now_ms):
@@ -120,7 +121,7 @@ def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, old:
     if command.HasField("namespace_admin"):
         if old.namespace != command.namespace_admin.namespace:
             raise NameTaken(f"A grant outside your namespace has the name {old.name!r}.", field="grant.name")
-        grant_changes.require_within(old, command.namespace_admin)
+        grant_changes.require_within(stored, command.namespace_admin, context.now_ms)
 
 
 def _overlapping(

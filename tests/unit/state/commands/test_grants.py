@@ -4,7 +4,7 @@ from pathlib import Path
 
 from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
 from raftsched.model import levels
-from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken
+from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken, PermissionDenied
 from raftsched.model.grants import OVERLAPPING_MAX, end_ms, token_hash
 from raftsched.state.results import Done
 from raftsched.v1.access_pb2 import (
@@ -82,6 +82,33 @@ def test_an_overlap_is_bounded_never_grows_and_ends_with_a_plain_replacement(tmp
     node.advance(1_000)
     node.want(Done, rotate("last", 0))
     assert node.machine.access is before
+    node.machine.close()
+
+
+def test_the_last_admin_is_kept_when_it_is_a_token_in_its_overlap(tmp_path: Path) -> None:
+    node, root = Node(tmp_path / "state"), Grant(name="root", kind=GRANT_KIND_TOKEN, role=ROLE_ADMIN)
+    node.batch(PutGrant(grant=root, token_sha256=token_hash("old")), SetAccessMode(mode=ACCESS_MODE_ENFORCE))
+    brief = PutGrant(grant=root, token_sha256=token_hash("brief"), replace=True, overlap_ms=60_000)
+    brief.grant.expire_time.FromMilliseconds(node.now_ms + 1_000)
+    node.want(Done, brief)
+    node.advance(2_000)
+    node.refused(InvalidField, RevokeGrant(name="root"))
+    node.refused(InvalidField, put("root", "editor"))
+    node.want(Done, PutGrant(grant=root, token_sha256=token_hash("new")))
+    node.machine.close()
+
+
+def test_a_namespace_admin_does_not_end_the_overlap_of_a_token_that_it_could_not_give(tmp_path: Path) -> None:
+    node, own = Node(tmp_path / "state"), Grant(name="team", role=ROLE_ADMIN, namespace="shop", queues=["default"])
+    wide, narrow, again = put("api", "wide"), put("api", "narrow"), put("api", "again")
+    wide.grant.queues.append("shell")
+    narrow.replace, narrow.overlap_ms = True, 60_000
+    again.MergeFrom(PutGrant(replace=True, namespace_admin=own))
+    node.batch(wide, narrow)
+    node.refused(PermissionDenied, again)
+    node.refused(PermissionDenied, RevokeGrant(name="api", namespace_admin=own))
+    node.advance(60_000)
+    node.want(Done, RevokeGrant(name="api", namespace_admin=own))
     node.machine.close()
 
 
