@@ -12,7 +12,7 @@ from raftsched.cli.node.settings import SettingsError, node_config, read_setting
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.model.alerts import kind_name
-from raftsched.node.alerts.alarm_watch import MAX_STALLED_QUEUES, AlarmWatch
+from raftsched.node.alerts.alarm_watch import MAX_EXPIRING_GRANTS, MAX_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.pki.pem import UnusableFile
 from raftsched.v1.access_pb2 import Grant
@@ -92,6 +92,18 @@ def test_a_token_is_announced_from_its_notice_period_until_its_rotation(node: No
     assert [alarm.grant for alarm in node.machine.alerts.alarms.values()] == ["fleet"]
     rotate(b"b")
     assert watch_for(node, LEADER, 10) == []
+
+
+@pytest.mark.parametrize("short_life_s", [1, 600])
+def test_many_short_lived_tokens_do_not_hide_the_end_of_another(node: Node, short_life_s: int) -> None:
+    def put(name: str, life_s: int) -> grants_pb2.PutGrant:
+        grant = Grant(name=name, kind="GRANT_KIND_TOKEN", role="ROLE_WORKER")
+        grant.expire_time.FromMilliseconds(node.now_ms + life_s * 1000)
+        return grants_pb2.PutGrant(grant=grant, token_sha256=name.encode().ljust(32))
+
+    node.batch(put("fleet", 3_000), *(put(f"ci{number}", short_life_s) for number in range(MAX_EXPIRING_GRANTS)))
+    assert len(watch_for(node, LEADER, 10)) == MAX_EXPIRING_GRANTS
+    assert "fleet" in [alarm.grant for alarm in node.machine.alerts.alarms.values()]
 
 
 def settings_of(directory: Path, text: str) -> AlertSettings:

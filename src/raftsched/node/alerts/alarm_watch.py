@@ -125,19 +125,24 @@ class AlarmWatch:
 
         The period is a third of the grant's life, so that the rotation of a short-lived token resolves the alarm. It is
         at least an hour, and at most the notice period of certificates.
+
+        The caller keeps only the first alarms. So valid grants come before expired ones, and long-lived ones first:
+        many short-lived tokens must not hide the end of one that somebody has to rotate by hand.
         """
         if self._machine.level < levels.LEVEL_4:
             return
         longest_ms = self._settings.certificate_notice_ms
+        due: list[tuple[tuple[bool, int], access_pb2.Grant]] = []
         for grant in self._machine.access.expiring:
             end_ms = ms_of(grant.expire_time)
             if end_ms - now_ms >= longest_ms:
-                return
-            notice_ms = max(limits.HOUR_MS, (end_ms - ms_of(grant.create_time)) // 3)
-            if not -limits.DAY_MS < end_ms - now_ms < notice_ms:
-                continue
+                break
+            life_ms = end_ms - ms_of(grant.create_time)
+            if -limits.DAY_MS < end_ms - now_ms < max(limits.HOUR_MS, life_ms // 3):
+                due.append(((end_ms <= now_ms, -life_ms), grant))
+        for _, grant in sorted(due, key=lambda one: one[0]):
             what = "token" if grant.kind == access_pb2.GRANT_KIND_TOKEN else "role of"
-            expiry = datetime.fromtimestamp(end_ms // 1000, UTC)
+            expiry = datetime.fromtimestamp(ms_of(grant.expire_time) // 1000, UTC)
             message = f"The {what} {grant.name} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
             alarm = Alert(
                 kind=alert_pb2.ALERT_KIND_GRANT_EXPIRING, namespace=grant.namespace, grant=grant.name, message=message
