@@ -86,7 +86,7 @@ def test_the_page_continues_on_another_node(visitor: Visitor, secured: Cluster) 
     visitor.confirm("Pause")
     visitor.sees("Paused", within=visitor.heading)
     visitor.navigate("Nodes")
-    visitor.sees("Unreachable", within=visitor.row("Node 1"))
+    visitor.sees("Unreachable", within=visitor.row(secured.addresses[1]))
 
     secured.nodes[3].kill()
     visitor.sees("Node 2 is not serving: no quorum")

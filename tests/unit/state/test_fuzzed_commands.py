@@ -151,8 +151,11 @@ class World:
         first_ms = self.node.now_ms - self.node.now_ms % MINUTE_MS
         return [first_ms + MINUTE_MS * number for number in range(1, self.random.choice([2, 5]))]
 
-    def _filled(self, message: Any) -> Any:
-        """Fills some of the message's fields with arbitrary values."""
+    def _filled(self, message: Any, enclosing: tuple[str, ...] = ()) -> Any:
+        """Fills some of the message's fields with arbitrary values. A type nests inside itself at most twice."""
+        if enclosing.count(message.DESCRIPTOR.full_name) > 1:
+            return message
+        enclosing += (message.DESCRIPTOR.full_name,)
         for field in message.DESCRIPTOR.fields:
             count = self.random.choice([0, 1, 1, 1, 3] if field.is_repeated else [0, 1, 1])
             if field.message_type is not None and field.message_type.GetOptions().map_entry:
@@ -161,7 +164,7 @@ class World:
             elif field.message_type is not None:
                 for _ in range(count):
                     inner = getattr(message, field.name).add() if field.is_repeated else getattr(message, field.name)
-                    self._filled(inner).SetInParent()
+                    self._filled(inner, enclosing).SetInParent()
             elif field.is_repeated:
                 getattr(message, field.name).extend([self._value(field) for _ in range(count)])
             elif count:
