@@ -4,7 +4,7 @@ import { PermanentError, ResultTooLarge } from "./failures.js";
 
 const MAX_RESULT_BYTES = 64 << 10;
 
-/** RoundRobin the bytes of a payload or result into a value, or throws. */
+/** Turns the bytes of a payload or result into a value, or throws. */
 export type Decoder<T> = (encoded: Uint8Array) => T;
 
 export const bytes: Decoder<Uint8Array> = (encoded) => encoded;
