@@ -19,6 +19,8 @@ from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
 
+from raftsched.access_tokens import TOKEN_PREFIX
+
 MASK = "***"
 # A secret of this length is assumed to be unguessable. It is also the minimum length of a token in a node's settings.
 _STRONG_LENGTH = 16
@@ -36,7 +38,7 @@ _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNOR
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
 # for. Its first group is the secret.
 _FORMS = (
-    ("rst_", re.compile(r"(rst_[0-9a-f]{32,})")),
+    (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
     (
         "PRIVATE KEY-----",

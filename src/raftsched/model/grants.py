@@ -22,8 +22,6 @@ HASH_BYTES = 32
 # The longest time for which a replaced token stays valid, and the number of such tokens that one name may have.
 OVERLAP_MAX_MS = 366 * DAY_MS
 OVERLAPPING_MAX = 10
-# Every token that raftsched generates begins with this, so that secret scanners can find it.
-TOKEN_PREFIX = "rst_"
 
 
 def token_hash(token: str) -> bytes:

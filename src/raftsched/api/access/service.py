@@ -6,10 +6,10 @@ enforced. `guard.py` does the enforcing.
 
 import copy
 import re
-import secrets
 from bisect import bisect_right
 from functools import partial
 
+from raftsched.access_tokens import new_token
 from raftsched.api.access import required_roles
 from raftsched.api.access.guard import Call, Guard, call_of, observe
 from raftsched.api.access.identities import NODE_TOKEN_ROLES
@@ -65,7 +65,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if request.token_sha256:
             put.token_sha256 = bytes.fromhex(request.token_sha256)
         elif put.grant.kind == access_pb2.GRANT_KIND_TOKEN:
-            token = grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
+            token = new_token()
             put.token_sha256 = grants.token_hash(token)
         await self._submit(command_pb2.Command(put_grant=put), request, put.grant.name, context)
         stored = self._gate.core.machine.access.by_name.get(put.grant.name)

@@ -1,6 +1,5 @@
 """`raftsched token`: creates, lists and revokes the bearer tokens with which callers authenticate."""
 
-import secrets
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import Any
 
 import click
 
+from raftsched.access_tokens import new_token
 from raftsched.cli.access.admin_expiry import cluster_admins, is_cluster_admin, warn_if_all_expire
 from raftsched.cli.access.grant_options import COLUMNS, describe_grant, grant_arguments, grant_options, grant_row
 from raftsched.cli.connection import Connection, connects
@@ -83,7 +83,7 @@ def create(
     arguments = grant_arguments(options)
     overlap = None if overlap_ms is None else timedelta(milliseconds=overlap_ms)
     # The token is generated here, so that it is not lost with the response to a call that has revoked the old one.
-    secret = given or grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES)
+    secret = given or new_token()
     with connection.client() as client:
         admins = cluster_admins(client) if replace else []
         try:

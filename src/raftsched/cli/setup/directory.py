@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from raftsched.access_tokens import new_token
 from raftsched.cli.node.initial_tokens import initial_grant
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.setup.addresses import NodeAddress
@@ -78,9 +79,7 @@ class ClusterDirectory:
 
     def create(self, plan: Plan) -> None:
         """Writes all files, or none. Raises OSError, and Failure if the plan is invalid or a file exists."""
-        tokens = {
-            name: grants.TOKEN_PREFIX + secrets.token_hex(grants.HASH_BYTES) for name in (ADMIN, APPLICATION, WORKERS)
-        }
+        tokens = {name: new_token() for name in (ADMIN, APPLICATION, WORKERS)}
         shared = {"cluster.secret": f"{secrets.token_hex(32)}\n", "initial-tokens.toml": _initial_tokens(plan, tokens)}
         numbers = range(1, len(plan.nodes) + 1)
         names = ["certs", *(f"{name}.env" for name in tokens), *(f"node-{number}" for number in numbers)]

@@ -2,11 +2,11 @@
 
 import hashlib
 import re
-import secrets
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
 from typing import Any
 
+from raftsched.access_tokens import new_token
 from raftsched.client import access
 from raftsched.client.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
 from raftsched.client.calls.part import ClientPart
@@ -56,7 +56,7 @@ class AccessCalls(ClientPart):
         if token is None:
             if reinstate:
                 raise InvalidField("needs the revoked token; give it as `token`", field="reinstate")
-            token = f"rst_{secrets.token_hex(32)}"
+            token = new_token()
         elif not isinstance(token, str) or not re.fullmatch(r"[!-~]{32,4096}", token):
             raise InvalidField("must be 32 to 4096 random ASCII characters without spaces", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
