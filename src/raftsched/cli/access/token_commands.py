@@ -1,6 +1,7 @@
 """`raftsched token`: creates, lists and revokes the bearer tokens with which callers authenticate."""
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -86,25 +87,20 @@ def create(
     secret = given or new_token()
     with connection.client() as client:
         admins = cluster_admins(client) if replace else []
-        try:
-            created = client.create_token(
-                name, token=secret, replace=replace, overlap=overlap, reinstate=reinstate, **arguments
-            )
-        except NodeTooOld:
-            if not replace or overlap is not None or reinstate:
-                raise
-            created = _replace_in_two_calls(connection, client, name, secret, arguments)
-        except Unauthenticated:
-            # If the caller replaces its own token and the response is lost, the client's retry is refused.
-            if not replace or given or (grant := _grant_of(connection, secret)) is None:
-                raise
-            created = NewToken(token=secret, grant=grant)
-        except Unavailable:
-            if replace and not given:
-                print_response(connection, {"token": secret}, secret)
-                if not connection.as_json:
-                    click.echo("if the replacement took effect despite the error, this is the new token", err=True)
-            raise
+        with _printed_if_in_doubt(connection, secret) if replace and not given else nullcontext():
+            try:
+                created = client.create_token(
+                    name, token=secret, replace=replace, overlap=overlap, reinstate=reinstate, **arguments
+                )
+            except NodeTooOld:
+                if not replace or overlap is not None or reinstate:
+                    raise
+                created = _replace_in_two_calls(connection, client, name, secret, arguments)
+            except Unauthenticated:
+                # If the caller replaces its own token and the response is lost, the client's retry is refused.
+                if not replace or given or (grant := _grant_of(connection, secret)) is None:
+                    raise
+                created = NewToken(token=secret, grant=grant)
     _warn_of_remaining_admins(admins, name, created.grant)
     words = escape_controls(describe_grant(created.grant))
     if given:
@@ -113,6 +109,18 @@ def create(
     print_response(connection, created, created.token)
     if not connection.as_json:
         click.echo(f"{words}; the token cannot be shown again", err=True)
+
+
+@contextmanager
+def _printed_if_in_doubt(connection: Connection, secret: str) -> Iterator[None]:
+    """Prints a new token if the block ends without a known outcome. It may be the only valid token by then."""
+    try:
+        yield
+    except (Unavailable, KeyboardInterrupt):
+        print_response(connection, {"token": secret}, secret)
+        if not connection.as_json:
+            click.echo("if the replacement took effect despite the error, this is the new token", err=True)
+        raise
 
 
 def _warn_of_remaining_admins(before: list[Grant], ended: str, *new: Grant) -> None:

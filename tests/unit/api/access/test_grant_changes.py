@@ -3,21 +3,26 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
 
 from raftsched.cli.main import main
-from raftsched.client import AccessMode, Client, GrantKind, JobSpec, Node, Role
-from raftsched.client.errors import InvalidField, NameTaken, PermissionDenied, Unauthenticated
+from raftsched.cli.node.initial_tokens import initial_grant
+from raftsched.client import AccessMode, Client, GrantKind, JobSpec, Node, Role, SyncClient
+from raftsched.client.errors import InvalidField, NameTaken, NoQuorum, OutcomeUnknown, PermissionDenied, Unauthenticated
 from raftsched.model import levels
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
 from tests.unit.api.access.support import NOW, Teams
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import another_node, running_api
+from tests.waiting import eventually
 
 HOUR = timedelta(hours=1)
 both_levels = pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
@@ -130,6 +135,50 @@ async def test_an_admin_replaces_its_own_token_but_not_by_a_lesser_one(tmp_path:
         assert [await role_of(teams, token) for token in (teams.admin_token, new)] == [None, Role.ADMIN]
 
 
+@pytest.mark.parametrize(
+    ("end", "has_quorum", "succeeds"),
+    [
+        (Unauthenticated, True, True),
+        (Unauthenticated, False, False),
+        (OutcomeUnknown, True, False),
+        (KeyboardInterrupt, True, False),
+    ],
+)
+async def test_an_admins_new_token_is_printed_although_the_response_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: type[BaseException], has_quorum: bool, succeeds: bool
+) -> None:
+    """Unauthenticated is the response to a retry, which still sends the replaced token."""
+    create_token = SyncClient.create_token
+
+    def lose_response(*arguments: Any, **named: Any) -> None:
+        create_token(*arguments, **named)
+        raise end
+
+    monkeypatch.setattr(SyncClient, "create_token", lose_response)
+    if not has_quorum:
+        monkeypatch.setattr(SyncClient, "who_am_i", Mock(side_effect=NoQuorum))
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        result = await run(teams, "token create root --role admin --replace")
+        assert [await role_of(teams, one) for one in (teams.admin_token, result.stdout.strip())] == [None, Role.ADMIN]
+        assert (result.exit_code == 0) == succeeds
+
+
+async def test_initial_tokens_are_created_once_in_a_clusters_life(tmp_path: Path) -> None:
+    def starting_with(name: str) -> AuthSettings:
+        grant = initial_grant(name, {"role": "admin", "sha256": token_hash(name * 32).hex()})
+        return AuthSettings(enforce=True, initial_grants=(grant,))
+
+    async with running_api(tmp_path, auth=starting_with("a")) as api, Client([api.address], token="a" * 32) as first:
+        assert (await first.who_am_i()).grant.name == "a"
+        await eventually(lambda: api.core.machine.access.mode == ACCESS_MODE_ENFORCE, "the cluster enforces roles")
+        async with (
+            another_node(api.core, auth=starting_with("b")) as later,
+            Client([later.address], token="b" * 32) as second,
+        ):
+            with pytest.raises(Unauthenticated):
+                await second.who_am_i()
+
+
 async def test_level_3_replaces_every_token_but_the_callers_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -217,7 +266,7 @@ async def test_rest_replaces_a_token_and_refuses_an_empty_value_that_would_widen
             assert (await http.send(f"POST /api/grants{query}", body | empty, **admin)).status == 400
         await http.ok("POST /api/grants", body, **admin)
         replaced = await http.ok("POST /api/grants", body | {"replace": True, "overlap": "60s"}, **admin)
-        assert "overlap_end_time" in str(replaced)
+        assert datetime.fromisoformat(replaced["overlap_end_time"]) == NOW + timedelta(seconds=60)
 
 
 async def test_a_namespace_does_not_list_a_workflow_with_a_step_of_another(tmp_path: Path) -> None:
