@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
+from raftsched import masking
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import user_traceback
 from raftsched.client.worker.logs import dead_letter_logger
@@ -102,10 +103,12 @@ def import_data(context: Context, data: dict[str, Any]) -> None:
 
 
 def capture(context: Context, error: BaseException) -> None:
-    """Sends the Sentry event for a dead letter. Errors in sending are logged, not raised."""
+    """Sends the Sentry event for a dead letter, with secrets masked. Errors in sending are logged, not raised."""
     try:
         _ignore_the_log()
-        with attempt_scopes(context):
+        with attempt_scopes(context), _imported_sdk().new_scope() as scope:
+            # This processor runs last, so it also sees what `import_data` and the application's processors add.
+            scope.add_event_processor(_mask_event)
             _send_event(context, error)
     except Exception:
         logger.exception("a dead letter could not be sent to Sentry")
@@ -141,6 +144,24 @@ def _send_event(context: Context, error: BaseException) -> None:
         sdk.capture_event(event, **scope)
     else:
         sdk.capture_exception((type(error), error, user_traceback(error) or error.__traceback__), **scope)
+
+
+def _mask_event(event: dict[str, Any], _hint: object) -> Any:
+    """Serializes the event first, because the repr of any object in it may show a secret.
+
+    Strings keep their length here. Sentry truncates them afterwards, when a cut can no longer split a secret.
+    """
+    sdk = _imported_sdk()
+    options = {name: sdk.get_client().options.get(name) for name in ("custom_repr", "max_request_body_size")}
+    return _masked(sdk.serializer.serialize(event, max_value_length=sys.maxsize, **options))
+
+
+def _masked(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {_masked(key): _masked(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_masked(item) for item in value]
+    return masking.mask(value) if isinstance(value, str) else value
 
 
 def _ignore_the_log() -> None:

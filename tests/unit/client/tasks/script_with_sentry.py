@@ -14,7 +14,8 @@ from sentry_sdk.transport import Transport
 from raftsched.client import JobFailed, PermanentError, RetryPolicy, Snooze, Worker, current_context
 from raftsched.client.worker.threads import DaemonExecutor
 
-app = Worker(queues=["sentry"], processes=2, grace=0)
+TOKEN = "canary-token-0123456789"
+app = Worker(queues=["sentry"], processes=2, grace=0, token=TOKEN)
 TWICE = RetryPolicy(max_attempts=2, initial_backoff=0.01)
 ONCE = RetryPolicy(max_attempts=1)
 NOT_AFTER_TIMEOUT = RetryPolicy(non_retryable_errors=("raftsched.RunTimeout",))
@@ -28,19 +29,20 @@ class Printing(Transport):
 
 
 def introduce() -> None:
-    """Gives Sentry the job's id in every way that an event can carry it."""
+    """Gives Sentry the job's id in every way that an event can carry it, and the worker's token."""
     job = str(current_context().job_id)
     sentry_sdk.set_user({"id": job})
     sentry_sdk.set_tag(f"job-{job}", "isolation scope")
     sentry_sdk.Scope.get_current_scope().set_extra(f"job-{job}", "current scope")
+    sentry_sdk.set_context("login", {"object": OSError(TOKEN), TOKEN: [TOKEN.encode()]})
     logging.getLogger("shop").warning("job-%s", job)
 
 
-def work(hangs: bool) -> None:
+def work(hangs: bool, token: str = TOKEN) -> None:
     if hangs:
         time.sleep(600)
     try:
-        {}["key"]
+        {}[token]
     except KeyError as error:
         raise ValueError("no key") from error
 

@@ -77,6 +77,8 @@ def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> Non
     ]
     for event in events:
         assert_has_only_own_data(event, logs_are_breadcrumbs=setup == "errors")
+    assert "canary" not in done.stdout
+    assert done.stdout.count("OSError('***')") >= len(events) - 1, "only the killed process's data is lost"
     assert done.stderr.count("ERROR handler failed: ValueError") == 3
     assert done.stderr.count("ERROR handler failed: run timeout") == 3
     assert "WARNING handler failed: OSError" in done.stderr
