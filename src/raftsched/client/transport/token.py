@@ -31,6 +31,8 @@ class TokenSource:
 
     def __init__(self, token: str | None = None) -> None:
         self._path = ""
+        # The last reload error, so that each error is logged once; empty after a successful reload.
+        self._problem = ""
         self._read_s = time.monotonic()
         variable, path = _token_variable(), os.environ.get("RAFTSCHED_TOKEN_FILE", "")
         # `latest` is the metadata of the token that was read last.
@@ -59,10 +61,12 @@ class TokenSource:
 
     def _reload(self) -> None:
         self._read_s = time.monotonic()
-        # A file that is unreadable or invalid is probably being replaced. The last token stays in use until the next
-        # read.
-        with contextlib.suppress(InvalidField):
-            self.latest = _read(self._path)
+        try:
+            self.latest, self._problem = _read(self._path), ""
+        except InvalidField as error:
+            if str(error) != self._problem:
+                logger.warning("the earlier token stays in use: %s", error)
+            self._problem = str(error)
 
 
 def _token_variable() -> str:

@@ -24,14 +24,17 @@ def test_the_argument_overrides_the_variable_which_overrides_the_file(monkeypatc
     assert [sent(TokenSource(given)) for given in ("given", None, "")] == ["Bearer given", "Bearer of-variable", ""]
 
 
-def test_the_file_may_be_replaced_while_the_program_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_file_may_be_replaced_while_the_program_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     file = tmp_path / "token"
     file.write_bytes(b"\xef\xbb\xbf# the shop's\r\nfirst\r\n")
     monkeypatch.setenv("RAFTSCHED_TOKEN_FILE", str(file))
     monkeypatch.setattr(token, "_READ_EVERY_S", 0)
     source = TokenSource()
     file.write_text("")
-    assert sent(source) == "Bearer first"
+    assert [sent(source), sent(source)] == ["Bearer first"] * 2
+    assert caplog.text.count("the earlier token stays in use: RAFTSCHED_TOKEN_FILE") == 1
     file.write_text("second")
     assert sent(source) == "Bearer second"
 
