@@ -112,9 +112,10 @@ class PemFiles:
         contents = {}
         for part, path in self._paths.items():
             try:
-                contents[part] = path.read_bytes()
-            except OSError as error:
-                raise InvalidField(masking.mask(f"{path}: {error.strerror}"), field=part) from None
+                contents[part] = pem.read_file(path)
+            except pem.UnusableFile as error:
+                # The path may be a private key that was given in place of its file.
+                raise InvalidField(masking.mask(str(error)), field=part) from None
         return contents
 
     def _load(self, contents: dict[str, bytes]) -> _Loaded:
@@ -162,13 +163,35 @@ def _leaf_problem(pair: pem.KeyPair | None) -> str:
     return ""
 
 
+class _GrpcPems(NamedTuple):
+    """The arguments of `grpc.ssl_channel_credentials`. Those that were not given are empty."""
+
+    roots: bytes
+    key: bytes
+    chain: bytes
+
+
+def _pems_of_grpc(credentials: Any) -> _GrpcPems | None:
+    """Reads the result of `grpc.ssl_channel_credentials`. Returns None for any other credentials.
+
+    gRPC has no public way to read credentials. The result is also None if a release renames these attributes.
+    """
+    try:
+        inner = credentials._credentials
+        pems = inner._pem_root_certificates, inner._private_key, inner._certificate_chain
+    except AttributeError:
+        return None
+    return _GrpcPems(*(one.encode() if isinstance(one, str) else one or b"" for one in pems))
+
+
 def _pair_of_grpc(credentials: object) -> pem.KeyPair | None:
     """Returns the client certificate in the result of `grpc.ssl_channel_credentials`, if it can be read."""
+    if (pems := _pems_of_grpc(credentials)) is None or not pems.chain:
+        return None
     name = Path("in grpc.ssl_channel_credentials")
     try:
-        inner: Any = credentials._credentials  # type: ignore[attr-defined]
-        return pem.parse_key_pair(name, name, inner._certificate_chain, inner._private_key)
-    except (AttributeError, OSError):
+        return pem.parse_key_pair(name, name, pems.chain, pems.key)
+    except OSError:
         return None
 
 
@@ -183,12 +206,13 @@ def _new_context() -> ssl.SSLContext:
 def context_of_grpc(credentials: "grpc.ChannelCredentials") -> ssl.SSLContext | None:
     """Converts the result of `grpc.ssl_channel_credentials`. Returns None for any other credentials, or if it cannot.
 
-    gRPC has no public way to read credentials. If a release renames these attributes, the caller uses gRPC instead.
+    The caller then uses gRPC instead, which reports what is wrong with the credentials.
     """
+    if (pems := _pems_of_grpc(credentials)) is None:
+        return None
+    roots, key, chain = pems
     context = _new_context()
     try:
-        inner: Any = credentials._credentials  # type: ignore[attr-defined]
-        roots, key, chain = inner._pem_root_certificates, inner._private_key, inner._certificate_chain
         if roots:
             context.load_verify_locations(cadata=roots.decode("ascii", "ignore"))
         elif path := os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"):
@@ -198,7 +222,7 @@ def context_of_grpc(credentials: "grpc.ChannelCredentials") -> ssl.SSLContext | 
             context.load_verify_locations(str(files("grpc") / "_cython" / "_credentials" / "roots.pem"))
         if key or chain:
             pem.present(context, chain, key)
-    except (AttributeError, TypeError, OSError):
+    except OSError:
         return None
     return context
 
