@@ -66,6 +66,15 @@ def assert_loads_without_errors(visitor: Visitor) -> None:
     expect(visitor.main).not_to_contain_text("payroll")
 
 
+def test_an_admin_sees_who_may_call_each_port(visitor: Visitor, teams: Teams) -> None:
+    visitor.expected_statuses.add(401)
+    visitor.open(teams.url, "nodes")
+    visitor.sign_in(teams.tokens["root"])
+    visitor.sees("Anyone", "Unencrypted, loopback only", within=visitor.row("Callers with a role"))
+    visitor.sees("Unprotected", "raftsched certs secret")
+    expect(visitor.main.locator(".notice", has_text="The peer port of node 1 admits anyone")).to_have_count(1)
+
+
 def test_a_viewer_of_one_namespace_gets_pages_without_errors(visitor: Visitor, teams: Teams) -> None:
     # The page may poll with the worker's token before it knows that token's role.
     visitor.expected_statuses |= {401, 403}

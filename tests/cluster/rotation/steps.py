@@ -161,7 +161,8 @@ class Steps:
         self._register_retired_token()
         if self._deployment.mode == "enforce":
             last_admin = self._deployment.holders["admin"].name
-            assert "lock" in self._deployment.run_as_admin("token", "revoke", last_admin, succeeds=False).output
+            refusal = self._deployment.run_as_admin("token", "revoke", last_admin, succeeds=False)
+            assert "lock everybody out" in refusal.output
 
     def _register_retired_token(self) -> None:
         """Does what a deployment script does that still has a revoked token."""

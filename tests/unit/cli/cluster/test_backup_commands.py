@@ -62,7 +62,8 @@ def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: P
     result = CliRunner().invoke(main, ["node", *command, "--listen", "127.0.0.1:7101"])
     assert result.exit_code == 1
     assert "repeat raftsched restore" in result.stderr
-    assert CliRunner().invoke(main, ["restore", *command, str(right)]).exit_code == 0
+    restored = CliRunner().invoke(main, ["restore", *command, str(right)])
+    assert (restored.exit_code, "OPEN: every caller may do everything" in restored.stdout) == (0, True)
     with claimed(data, 1, "new"):
         assert not (data / RESTORING).exists()
 
