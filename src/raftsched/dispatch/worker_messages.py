@@ -200,7 +200,8 @@ def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
             raise ProtocolViolation("must not be negative", field=f"fail.failures[{number}].started_ms/ended_ms")
         if not 0 <= failure.retry_after_ms <= BACKOFF_MAX_MS:
             raise ProtocolViolation(
-                f"{failure.retry_after_ms} is not 0–{BACKOFF_MAX_MS}", field=f"fail.failures[{number}].retry_after_ms"
+                f"must be between 0 and {BACKOFF_MAX_MS}, not {failure.retry_after_ms}",
+                field=f"fail.failures[{number}].retry_after_ms",
             )
         if failure.snooze and (failure.permanent or not failure.retry_after_ms):
             raise ProtocolViolation(

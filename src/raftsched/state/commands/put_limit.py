@@ -82,7 +82,7 @@ def _check(command: command_pb2.PutLimit) -> None:
         ("weight", limits.WEIGHT_MAX),
     ):
         if getattr(command, name) > high:
-            raise InvalidField(f"is not 0–{high:,}", field=f"limit.{name}")
+            raise InvalidField(f"must be between 0 and {high:,}", field=f"limit.{name}")
     if command.burst and not command.rate:
         raise InvalidField("means nothing without a rate", field="limit.burst")
     if command.weight and command.scope != limit_pb2.LIMIT_SCOPE_TENANT:

@@ -55,7 +55,7 @@ def is_taken(reader: Reader, once: command_pb2.Once) -> bool:
 def check(once: command_pb2.Once) -> None:
     """Raises InvalidField if the request_id, the target or the fingerprint has an invalid length."""
     if not 1 <= len(once.key) <= REQUEST_ID_MAX_LENGTH:
-        raise InvalidField(f"is not 1–{REQUEST_ID_MAX_LENGTH} characters long", field="request_id")
+        raise InvalidField(f"must be 1 to {REQUEST_ID_MAX_LENGTH} characters long", field="request_id")
     if len(once.about.encode()) > MAX_ABOUT_BYTES:
         raise InvalidField(f"must be at most {MAX_ABOUT_BYTES} bytes in UTF-8", field="about")
     if len(once.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
