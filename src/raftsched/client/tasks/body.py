@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from raftsched.client.transport.lazy import LazyAttribute
+
 if TYPE_CHECKING:
     from raftsched.client.tasks.codec import Codec
 
@@ -24,7 +26,7 @@ class Body:
         by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
         self._call = function if by_name and _takes_names(function, self.signature) else self._call_positionally
 
-    @functools.cached_property
+    @LazyAttribute
     def codec(self) -> "Codec":
         """The converter of the task's arguments and result to and from JSON.
 

@@ -2,12 +2,12 @@
 
 import ssl
 from collections.abc import Sequence
-from functools import cached_property
 from typing import TYPE_CHECKING
 
 from raftsched.client import tracing
 from raftsched.client.transport.addresses import checked_addresses, host_and_port
 from raftsched.client.transport.caller import caller_metadata
+from raftsched.client.transport.lazy import LazyAttribute
 from raftsched.client.transport.pem_files import PemFiles, Plaintext, context_of_grpc, files_from_environment
 from raftsched.client.transport.stubs import Metadata
 from raftsched.client.transport.token import TokenSource
@@ -41,7 +41,7 @@ class Target:
         """Returns the headers of a call."""
         return (*self._caller, *self.token.metadata(), *tracing.trace_headers().items())
 
-    @cached_property
+    @LazyAttribute
     def needs_grpc(self) -> bool:
         """Whether only the gRPC library can connect: with call credentials, or to an address such as "ipv4:…"."""
         has_known_tls = isinstance(self.credentials, PemFiles | Plaintext) or self._fixed_context is not None
@@ -51,6 +51,6 @@ class Target:
         """Returns the context for a new connection, or None for no TLS. It is the same object until files change."""
         return self.credentials.context() if isinstance(self.credentials, PemFiles) else self._fixed_context
 
-    @cached_property
+    @LazyAttribute
     def _fixed_context(self) -> ssl.SSLContext | None:
         return None if isinstance(self.credentials, PemFiles | Plaintext) else context_of_grpc(self.credentials)

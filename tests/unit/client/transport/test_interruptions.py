@@ -1,4 +1,4 @@
-"""Signal handlers, and other event loops of the same thread, may run in the middle of a task's send."""
+"""Signal handlers, forks, and other event loops of the same thread, may run in the middle of a task's send."""
 
 import asyncio
 import contextlib
@@ -6,11 +6,13 @@ import select
 import signal
 import socket
 import time
+from pathlib import Path
 
 import pytest
 
 from raftsched.client import Worker
 from raftsched.client.transport import blocking
+from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode
 from tests.waiting import DEADLINE_S
 
@@ -41,6 +43,30 @@ def test_the_error_of_a_signal_handler_ends_a_send(monkeypatch: pytest.MonkeyPat
         with pytest.raises(kind) as raised:
             note.send()
     assert (raised.value, was_blocking, blocking.is_active()) == (error, [False], False)
+
+
+@pytest.mark.parametrize("step", ["codec.Codec", "target.host_and_port"])
+async def test_a_child_sends_although_a_thread_of_its_parent_was_in_its_first_send(tmp_path: Path, step: str) -> None:
+    source = f"""
+        import os, signal, threading
+        from raftsched.client import Worker
+        from raftsched.client.tasks import codec
+        from raftsched.client.transport import target
+
+        note = Worker(send_timeout={DEADLINE_S}).task(name="note")(lambda: None)
+        original, arrived = {step}, threading.Event()
+        {step} = lambda *_: arrived.set() or threading.Event().wait()
+        threading.Thread(target=note.send, daemon=True).start()
+        arrived.wait()
+        {step} = original
+        if os.fork():
+            os.wait()
+        else:
+            signal.alarm({round(DEADLINE_S)})
+            print(note.send().job_id)
+    """
+    async with JobsNode() as node, program(tmp_path, [node.address], source) as script:
+        assert (await script.exit_code(), script.out) == (0, "1\n")
 
 
 async def test_a_send_continues_after_its_thread_has_used_another_loop() -> None:
