@@ -1,9 +1,7 @@
 """`ThreadlessClient`, the client of tasks. It makes each call in the caller's own thread or event loop."""
 
-import asyncio
-import threading
 from collections.abc import Callable, Coroutine
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Self, TypeVar
 
 from raftsched.client.async_client import Client
@@ -11,6 +9,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import ClientClosed
 from raftsched.client.sync import PageByPage, SyncClient
 from raftsched.client.transport import blocking, stand_in
+from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.sockets import SocketPool
 from raftsched.client.transport.target import Target
 
@@ -33,9 +32,10 @@ class ThreadlessClient(SyncClient):
         self._timeout_s = timeout_s
         self._new_fallback = fallback
         self._closed = False
-        self._blocking_client = self._new_client()
-        # The thread's latest `loop`, and its `client`. Each event loop needs its own, which coalesces its creates.
-        self._of_thread = threading.local()
+        new_client = partial(_client_of, self._pool, namespace, timeout_s)
+        self._blocking_client = new_client()
+        # Each event loop needs its own client, which coalesces its creates.
+        self._loop_client = LoopLocal(new_client)
 
     @classmethod
     def like(cls, client: SyncClient) -> Self:
@@ -77,11 +77,10 @@ class ThreadlessClient(SyncClient):
     async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         if self.uses_grpc:
             return await self._fallback._run_async(call)
-        if getattr(self._of_thread, "loop", None) is not (loop := asyncio.get_running_loop()):
-            self._of_thread.loop, self._of_thread.client = loop, self._new_client()
-        return await blocking.on_loop(call(self._of_thread.client))
+        return await blocking.on_loop(call(self._loop_client.get()))
 
-    def _new_client(self) -> PageByPage:
-        client = PageByPage.__new__(PageByPage)
-        ClientPart.__init__(client, self._pool, self._namespace, self._timeout_s)
-        return client
+
+def _client_of(pool: SocketPool, namespace: str, timeout_s: float) -> PageByPage:
+    client = PageByPage.__new__(PageByPage)
+    ClientPart.__init__(client, pool, namespace, timeout_s)
+    return client

@@ -1,9 +1,10 @@
 """The settings and the client with which an application's tasks reach the cluster."""
 
+import asyncio
 import contextlib
 import math
 import os
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -15,8 +16,9 @@ from raftsched.client.sync import SyncClient
 from raftsched.client.threadless import ThreadlessClient
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.breaker import CircuitBreaker
-from raftsched.client.transport.busy_loop import SendSlots, again_if_blocked
+from raftsched.client.transport.busy_loop import again_if_blocked, send_slots
 from raftsched.client.transport.failover import current_timeout_s
+from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.target import Target
 
 if TYPE_CHECKING:
@@ -30,9 +32,6 @@ _SEND_TIMEOUT_S = 5.0
 _SEND_TIMEOUT_VARIABLE = "RAFTSCHED_SEND_TIMEOUT"
 # The timeout of the default client's other calls, as for any SyncClient.
 _TIMEOUT_S = 30.0
-
-# The stack of clients installed by `tasks_use`. The last one is in effect.
-_overrides: list[SyncClient] = []
 
 
 class Connection(NamedTuple):
@@ -50,9 +49,23 @@ class _Route(NamedTuple):
     source: object
     client: ThreadlessClient
     breaker: CircuitBreaker
-    slots: SendSlots
+    slots: LoopLocal[asyncio.Semaphore]
     # The send timeout, unless the application sets one.
     send_timeout_s: float
+
+    def run(self, calls: Calls[T]) -> T:
+        return self.client._run(self._fork_safe(calls, self.client._client))
+
+    async def arun(self, calls: Calls[T]) -> T:
+        return await self.client._run_async(partial(self._fork_safe, calls))
+
+    async def _fork_safe(self, calls: Calls[T], client: Client) -> T:
+        """Makes the calls. A default client that has to use gRPC then disconnects, because a fork may follow."""
+        try:
+            return await calls(client)
+        finally:
+            if not isinstance(self.source, SyncClient) and client._pool.target.needs_grpc:
+                await client._pool.disconnect()
 
 
 class Connected:
@@ -66,7 +79,7 @@ class Connected:
         self.credentials = credentials
         self.token: str | None = None
         self._send_timeout: timedelta | None = None
-        self._given_client: SyncClient | None = None
+        self._assigned_client: SyncClient | None = None
         # Built on first use, and replaced when its source changes. No lock is needed: if two threads race, the route
         # that is overwritten is finalized after its last call.
         self._route: _Route | None = None
@@ -94,29 +107,29 @@ class Connected:
 
     @client.setter
     def client(self, client: SyncClient | None) -> None:
-        self._given_client = client
+        self._assigned_client = client
 
     def _send(self, calls: Calls[T], request_id: str = "") -> T:
         """Makes calls that create jobs, within the send timeout and behind the circuit breaker."""
-        return self._call(partial(self._guarded, calls, request_id))
+        route = self._open_route()
+        return route.run(partial(self._guarded, route, calls, request_id))
 
     async def _asend(self, calls: Calls[T], request_id: str = "") -> T:
-        async with self._current_route().slots.of_running_loop():
-            return await self._acall(partial(self._guarded, calls, request_id))
+        route = self._open_route()
+        async with route.slots.get():
+            return await route.arun(partial(self._guarded, route, calls, request_id))
 
     def _call(self, calls: Calls[T]) -> T:
         """Makes any other calls, such as those that wait for a result."""
-        client = self._open_client()
-        return client._run(self._fork_safe(calls, client._client))
+        return self._open_route().run(calls)
 
     async def _acall(self, calls: Calls[T]) -> T:
-        return await self._open_client()._run_async(partial(self._fork_safe, calls))
+        return await self._open_route().arun(calls)
 
-    async def _guarded(self, calls: Calls[T], request_id: str, client: Client) -> T:
+    async def _guarded(self, route: _Route, calls: Calls[T], request_id: str, client: Client) -> T:
         if stand_in.current is not None:
             # An in-process test cluster has no outages, and a test must not inherit an open breaker.
             return await calls(client)
-        route = self._current_route()
         timeout_s = route.send_timeout_s if self._send_timeout is None else self._send_timeout.total_seconds()
         try:
             with route.breaker.guard(timeout_s):
@@ -125,22 +138,10 @@ class Connected:
             error.request_id = error.request_id or request_id
             raise
 
-    async def _fork_safe(self, calls: Calls[T], client: Client) -> T:
-        """Makes the calls. A default client that has to use gRPC then disconnects, because a fork may follow."""
-        try:
-            return await calls(client)
-        finally:
-            if self._assigned_client is None and client._pool.target.needs_grpc:
-                await client._pool.disconnect()
-
-    @property
-    def _assigned_client(self) -> SyncClient | None:
-        return _overrides[-1] if _overrides else self._given_client
-
-    def _open_client(self) -> ThreadlessClient:
+    def _open_route(self) -> _Route:
         if (assigned := self._assigned_client) is not None and assigned._closed:
             raise ClientClosed
-        return self._current_route().client
+        return self._current_route()
 
     def _current_route(self) -> _Route:
         assigned, route = self._assigned_client, self._route
@@ -152,7 +153,7 @@ class Connected:
                 client = assigned if isinstance(assigned, ThreadlessClient) else ThreadlessClient.like(assigned)
                 timeout_s = assigned._timeout_s
             timeout_s = _timeout_from_environment() or timeout_s
-            route = self._route = _Route(source, client, CircuitBreaker(), SendSlots(), timeout_s)
+            route = self._route = _Route(source, client, CircuitBreaker(), send_slots(), timeout_s)
         return route
 
     def _new_client(self) -> ThreadlessClient:
@@ -171,16 +172,3 @@ def _timeout_from_environment() -> float | None:
         if 0 < (timeout_s := float(text.removesuffix("s"))) < math.inf:
             return timeout_s
     raise InvalidField(f"must be a number of seconds such as 2.5, not {text!r}", field=_SEND_TIMEOUT_VARIABLE)
-
-
-@contextlib.contextmanager
-def tasks_use(client: SyncClient) -> Iterator[None]:
-    """Makes the tasks of all applications in this process use `client` within the `with` block.
-
-    It is meant for tests.
-    """
-    _overrides.append(client)
-    try:
-        yield
-    finally:
-        _overrides.remove(client)

@@ -1,13 +1,13 @@
 """Keeps a busy event loop from failing sends to a healthy cluster, by a burst of sends or by code that blocks it."""
 
 import asyncio
-import threading
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from raftsched.client.errors import RaftschedError
 from raftsched.client.transport import blocking
 from raftsched.client.transport.failover import final_error, more_informative
+from raftsched.client.transport.lazy import LoopLocal
 
 T = TypeVar("T")
 
@@ -15,19 +15,13 @@ T = TypeVar("T")
 _SENDS_PER_LOOP = 1_000
 
 
-class SendSlots(threading.local):
+def send_slots() -> LoopLocal[asyncio.Semaphore]:
     """Limits the concurrent sends of each event loop. A send's timeout begins only when it has a slot.
 
     The wait is bounded even during an outage: the sends that have slots time out, and the circuit breaker then rejects
-    the waiting ones.
+    the waiting ones. SocketPool limits connections separately, because many sends share one bulk call.
     """
-
-    _loop: asyncio.AbstractEventLoop | None = None
-
-    def of_running_loop(self) -> asyncio.Semaphore:
-        if self._loop is not (loop := asyncio.get_running_loop()):
-            self._loop, self._slots = loop, asyncio.Semaphore(_SENDS_PER_LOOP)
-        return self._slots
+    return LoopLocal(lambda: asyncio.Semaphore(_SENDS_PER_LOOP))
 
 
 async def again_if_blocked(write: Callable[[], Awaitable[T]], timeout_s: float) -> T:
@@ -47,6 +41,11 @@ async def again_if_blocked(write: Callable[[], Awaitable[T]], timeout_s: float) 
         first = error
     finally:
         heartbeat.stop()
+    return await second_try(write, first)
+
+
+async def second_try(write: Callable[[], Awaitable[T]], first: RaftschedError) -> T:
+    """Repeats a write that has failed with `first`. If it fails again, raises the more informative error."""
     try:
         return await write()
     except RaftschedError as error:

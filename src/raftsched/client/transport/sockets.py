@@ -8,7 +8,6 @@ import contextlib
 import math
 import os
 import ssl
-import threading
 from collections import deque
 from collections.abc import AsyncIterator
 from functools import partial
@@ -22,6 +21,7 @@ from raftsched.client.transport import blocking
 from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool
 from raftsched.client.transport.http2 import Connection
+from raftsched.client.transport.lazy import LoopLocal
 from raftsched.client.transport.stubs import Metadata, Method, Request, Response, Stubs
 from raftsched.client.transport.target import Target
 
@@ -54,8 +54,8 @@ class SocketPool(NodePool):
         # Each connection with the time of its last use, oldest first.
         self._idle: deque[tuple[Connection, float]] = deque()
         self._stubs = {address: Stubs(_Channel(self, address)) for address in target.addresses}
-        # `slots` holds the thread's current event loop, and that loop's semaphores for reads and for writes.
-        self._of_thread = threading.local()
+        # The semaphores for reads and for writes.
+        self._slots = LoopLocal(lambda: [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)])
         self._closed = False
 
     def enter_loop(self) -> None:
@@ -119,10 +119,7 @@ class SocketPool(NodePool):
     @contextlib.asynccontextmanager
     async def _slot(self, timeout_s: float, mutates: bool) -> AsyncIterator[float]:
         """Waits until the running event loop may use another connection. Yields the rest of the timeout."""
-        loop = asyncio.get_running_loop()
-        if getattr(self._of_thread, "slots", (None,))[0] is not loop:
-            self._of_thread.slots = loop, [asyncio.Semaphore(_CONNECTIONS_PER_LOOP) for _ in range(2)]
-        semaphore: asyncio.Semaphore = self._of_thread.slots[1][mutates]
+        semaphore = self._slots.get()[mutates]
         began_s, must_wait = blocking.now_s(), semaphore.locked()
         try:
             async with blocking.timeout(timeout_s if must_wait else math.inf):

@@ -22,7 +22,6 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
-from raftsched.client.tasks.connection import tasks_use
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks import shop
 from tests.unit.client.tasks.shop import ADA, Receipt
@@ -33,14 +32,15 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture
 def client(address: str, request: pytest.FixtureRequest) -> Iterator[SyncClient]:
-    """The client that all tasks use, in a namespace named after the test."""
-    with SyncClient([address], request.function.__name__[:60].replace("_", "-")) as client, tasks_use(client):
+    """A client in a namespace named after the test."""
+    with SyncClient([address], request.function.__name__[:60].replace("_", "-")) as client:
         yield client
 
 
 def deployed(client: SyncClient, application: str = "", **tasks: dict[str, Any]) -> Worker:
     """Returns an application with tasks of these names and settings. Each task returns the sum of its arguments."""
     app = Worker(client.addresses, namespace=client.namespace, application=application, queues=[client.namespace])
+    app.client = client
     for name, settings in tasks.items():
 
         @app.task(name=f"shop.{name}", **settings)
@@ -194,7 +194,7 @@ def test_later_deploys_change_and_remove_schedules(
     address: str, application: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     daily, weekly = {"cron": "0 1 * * *"}, {"cron": "0 1 * * 1"}
-    with SyncClient([address], f"deploys-{application}") as client, tasks_use(client):
+    with SyncClient([address], f"deploys-{application}") as client:
         deployed(client, "another" if application else "", foreign=daily).register_schedules()
         deployed(client, application, changed=daily, unscheduled=daily, deleted=daily).register_schedules()
         before = client.get("shop.changed")
