@@ -10,7 +10,8 @@ from raftsched.client.errors import RaftschedError, Unavailable
 from raftsched.client.transport.blocking import now_s
 from raftsched.client.transport.failover import Limit, limited
 
-# A probe may take this many times as long as the last successful send, within these bounds.
+# A probe may take this many times as long as the last successful send, within these bounds. Without such a send it
+# gets the lower bound, because hung nodes make each probe occupy its thread for the whole time.
 _PROBE_FACTOR = 4
 _MIN_PROBE_S = 0.25
 _MAX_PROBE_S = 1.0
@@ -43,7 +44,7 @@ class CircuitBreaker:
         # The message of the last failure, and its time.
         self._failure: tuple[str, float] | None = None
         # The timeout of a probe, and the time from which the next one gets the whole send timeout instead.
-        self._probe_s = _MAX_PROBE_S
+        self._probe_s = _MIN_PROBE_S
         self._long_probe_at_s = 0.0
         self._rejects_s = (0.0, 0.0)
 

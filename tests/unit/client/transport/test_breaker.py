@@ -7,7 +7,7 @@ import pytest
 from raftsched.client import InvalidField, NameTaken, NoQuorum, RaftschedError, Unavailable
 from raftsched.client.transport import breaker, failover
 
-REJECTED, PROBE, WHOLE = None, 1.0, 5.0
+REJECTED, PROBE, WHOLE = None, 0.25, 5.0
 
 
 @pytest.fixture
@@ -17,12 +17,13 @@ def send(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(breaker, "now_s", lambda: clock.now_s)
     monkeypatch.setattr(breaker, "_LONG_PROBE_INTERVALS_S", [30])
 
-    def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None) -> float | None:
+    def send(at_s: float, error: RaftschedError | None = None, meanwhile=lambda: None, takes_s=0.0) -> float | None:
         clock.now_s, given_s = at_s, REJECTED
         try:
             with circuit.guard(WHOLE):
                 given_s = failover.current_timeout_s(0.0)
                 meanwhile()
+                clock.now_s += takes_s
                 if error is not None:
                     clock.now_s = at_s + given_s
                     raise error
@@ -35,20 +36,26 @@ def send(monkeypatch: pytest.MonkeyPatch):
 
 def test_sends_fail_at_once_until_a_probe_succeeds(send) -> None:
     assert send(0, NoQuorum()) == WHOLE
-    assert [send(5), send(6.9), send(7, NoQuorum()), send(9.9), send(10), send(10)] == [
+    assert [send(5), send(6.9), send(7, NoQuorum()), send(9.2), send(10), send(10)] == [
         *(REJECTED, REJECTED, PROBE),
         *(REJECTED, PROBE, WHOLE),
     ]
 
 
-def test_probes_are_short_if_the_cluster_was_fast(send) -> None:
-    assert [send(0), send(0, NoQuorum()), send(7, NoQuorum()), send(9.2)] == [WHOLE, WHOLE, 0.25, REJECTED]
+@pytest.mark.parametrize(("took_s", "probe_s"), [(0, PROBE), (0.125, 0.5), (3, 1.0)])
+def test_probes_are_longer_if_the_cluster_was_slow(send, took_s: float, probe_s: float) -> None:
+    assert [send(0, takes_s=took_s), send(3, NoQuorum()), send(10, NoQuorum())] == [WHOLE, WHOLE, probe_s]
+
+
+def test_hung_nodes_take_little_time_from_a_process_that_has_never_sent(send) -> None:
+    send(0, NoQuorum())
+    assert sum(send(half_s / 2, NoQuorum()) or 0 for half_s in range(10, 70)) <= 30 / 9
 
 
 def test_only_sends_right_after_a_probe_join_it(send) -> None:
     send(0, NoQuorum())
     others = []
-    send(7, NoQuorum(), lambda: others.extend([send(7.5), send(7.05, NoQuorum())]))
+    send(7, NoQuorum(), lambda: others.extend([send(7.2), send(7.05, NoQuorum())]))
     assert others == [REJECTED, PROBE]
 
 

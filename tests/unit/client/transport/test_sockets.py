@@ -148,7 +148,7 @@ async def test_after_a_timeout_the_outcome_is_unknown_and_the_next_send_fails_at
 
 
 async def test_a_probe_tries_each_node_once(send, monkeypatch) -> None:
-    for name, value in {"_MAX_PAUSE_S": 0.0, "_MAX_PROBE_S": DEADLINE_S}.items():
+    for name, value in {"_MAX_PAUSE_S": 0.0, "_MIN_PROBE_S": DEADLINE_S}.items():
         monkeypatch.setattr(f"raftsched.client.transport.breaker.{name}", value)
     refuse = refusal(Code.UNAVAILABLE, "NO_QUORUM")
     async with JobsNode() as node:
