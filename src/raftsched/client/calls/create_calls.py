@@ -16,6 +16,7 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.transport import blocking
+from raftsched.client.transport.busy_loop import second_try
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import (
     CatchUpPolicy,
@@ -189,7 +190,7 @@ class BatchSender:
             except RaftschedError as error:
                 if not (was_blocked and error.retryable):
                     raise
-                await self._create(sent.batch)
+                await second_try(partial(self._create, sent.batch), error)
         return self._ids
 
     async def _create(self, batch: job_pb2.BatchCreateJobsRequest) -> None:

@@ -1,5 +1,6 @@
 """create_many converts shared settings once, and reads the next batch while the previous one is in flight."""
 
+import itertools
 import random
 import time
 from collections.abc import Iterator
@@ -9,11 +10,12 @@ from zoneinfo import ZoneInfo
 import grpc
 import pytest
 
-from raftsched.client import Client, InvalidField, JobSpec, RetryPolicy
+from raftsched.client import Client, InvalidField, JobSpec, OutcomeUnknown, RetryPolicy
 from raftsched.client.calls import create_calls
 from raftsched.client.messages import batches
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import job_message
+from raftsched.client.transport import failover
 from tests.unit.client.scripted_jobs import JobsNode, refusal
 from tests.waiting import DEADLINE_S, sleep_while
 
@@ -63,6 +65,17 @@ async def test_no_batch_follows_a_refused_one_and_its_error_comes_first(monkeypa
             with pytest.raises(InvalidField) as refused:
                 await client.create_many([*[JobSpec("h")] * valid_count, JobSpec("h", name="")])
             assert (refused.value.field, refused.value.created_ids, len(node.requests)) == ("jobs[3].handler", (), 1)
+
+
+async def test_a_second_try_does_not_hide_that_the_first_may_have_been_applied(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(create_calls, "monotonic", itertools.count(step=DEADLINE_S).__next__)
+    monkeypatch.setattr(failover, "_FIRST_BACKOFF_S", 1e9)
+    monkeypatch.setattr(failover, "_FIRST_ATTEMPT_S", DEADLINE_S)
+    async with JobsNode() as node, Client([node.address], timeout_s=DEADLINE_S) as client:
+        node.script.extend(refusal(grpc.StatusCode.UNAVAILABLE, why) for why in ("OUTCOME_UNKNOWN", "NO_QUORUM"))
+        with pytest.raises(OutcomeUnknown):
+            await client.create_many([JobSpec("h")])
+        assert len(node.requests) == 2
 
 
 async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatch: pytest.MonkeyPatch) -> None:
