@@ -2,9 +2,11 @@
 
 import contextlib
 import io
+from unittest import mock
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import CommandError, call_command
 from django.db import connections, transaction
@@ -109,6 +111,13 @@ class Handles(TransactionTestCase):
             with pytest.raises(NotSentYet):
                 _ = sent.job_id
         assert [job.id for job in cluster.jobs()] == [sent.job_id]
+
+
+class SendTimeout(SimpleTestCase):
+    def test_the_setting_reaches_the_application(self):
+        with mock.patch.dict(vars(app)), override_settings(RAFTSCHED={"SEND_TIMEOUT": 2.5}):
+            apps.get_app_config("raftsched").ready()
+            assert app.send_timeout.total_seconds() == 2.5
 
 
 class InATestsTransaction(TestCase):

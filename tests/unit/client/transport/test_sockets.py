@@ -290,6 +290,21 @@ def test_the_default_client_has_every_kind_of_call(node: str) -> None:
     assert app.client.status().has_quorum
 
 
+def test_the_send_timeout_comes_from_the_setting_the_variable_or_the_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def timeout_of(client: Client) -> float:
+        return client._timeout_s
+
+    def timeout_s(assigned: SyncClient | None, setting: float | None = None) -> float:
+        app, _ = application("127.0.0.1:1", send_timeout=setting)
+        app.client = assigned
+        return app._send(timeout_of)
+
+    with SyncClient(["127.0.0.1:1"], timeout_s=7) as client:
+        assert (timeout_s(None), timeout_s(client)) == (5, 7)
+        monkeypatch.setenv("RAFTSCHED_SEND_TIMEOUT", "2.5")
+        assert (timeout_s(None), timeout_s(client), timeout_s(client, 9)) == (2.5, 2.5, 9)
+
+
 @pytest.mark.parametrize("text", ["0", "-1", "nan", "inf", "5 minutes"])
 def test_a_wrong_send_timeout_is_named(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     with pytest.raises(InvalidField, match=r"^send_timeout"):
