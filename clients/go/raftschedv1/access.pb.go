@@ -869,7 +869,7 @@ func (x *WhoAmIResponse) GetIndex() uint64 {
 
 type SetAccessModeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// ENFORCE needs an admin of all namespaces who can sign in at the called node, and who does not expire: through a
+	// ENFORCE needs an admin of all namespaces who can sign in at the called node, and who has not expired: through a
 	// grant, or through that node's admin token file.
 	Mode AccessMode `protobuf:"varint,1,opt,name=mode,proto3,enum=raftsched.v1.AccessMode" json:"mode,omitempty"`
 	// Works like PauseJobRequest.request_id.

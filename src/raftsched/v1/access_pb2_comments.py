@@ -44,7 +44,7 @@ COMMENTS = {
     'raftsched.v1.WhoAmIResponse.grant': 'Unset for a caller without a role.',
     'raftsched.v1.WhoAmIResponse.mode': 'The mode that applies to this caller at this node and port.',
     'raftsched.v1.WhoAmIResponse.calls': 'The calls that the caller may make, such as "PauseJob". A call may still be refused for its namespace, its queue or its arguments.',
-    'raftsched.v1.SetAccessModeRequest.mode': "ENFORCE needs an admin of all namespaces who can sign in at the called node, and who does not expire: through a grant, or through that node's admin token file.",
+    'raftsched.v1.SetAccessModeRequest.mode': "ENFORCE needs an admin of all namespaces who can sign in at the called node, and who has not expired: through a grant, or through that node's admin token file.",
     'raftsched.v1.SetAccessModeRequest.request_id': 'Works like PauseJobRequest.request_id.',
     'raftsched.v1.Refusal': 'The refused calls of one caller to one method.',
     'raftsched.v1.Refusal.call': 'Such as "CreateJob".',
