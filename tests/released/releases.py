@@ -81,7 +81,7 @@ class Released:
 def install(venv: Path, *wanted: object) -> None:
     """Creates a virtual environment without pip, and installs `wanted` into it. Modules are compiled on first use."""
     output_of(sys.executable, "-m", "venv", "--clear", "--without-pip", venv)
-    output_of(*pip_of(venv), "install", "--use-pep517", "--no-compile", *wanted)
+    output_of(sys.executable, "-m", "uv", "pip", "install", "--python", venv, *wanted)
 
 
 def pip_of(venv: Path) -> tuple[object, ...]:
