@@ -54,13 +54,12 @@ KEPT = (
 )
 
 _KEPT = re.compile("|".join(KEPT), re.MULTILINE)
-_PATTERN = re.compile("|".join(rf"\b(?P<w{number}>{words})\b" for number, words in enumerate(RETIRED)))
+_PATTERN = re.compile(rf"\b(?:{'|'.join(RETIRED)})\b")
 _WORD_BOUNDARY = re.compile(r"_|(?<=[a-z])(?=[A-Z])")
 
 
 def retired_words_in(name: str, text: str) -> Iterator[tuple[int, str, str]]:
     """Yields the line number, the retired word and its replacement. Line 0 stands for the file's name."""
-    replacements = list(RETIRED.values())
     for number, line in enumerate(_WORD_BOUNDARY.sub(" ", _KEPT.sub("", f"{name}\n{text}")).lower().split("\n")):
         for match in _PATTERN.finditer(line):
-            yield number, match[0], replacements[int(str(match.lastgroup)[1:])]
+            yield number, match[0], next(usual for words, usual in RETIRED.items() if re.fullmatch(words, match[0]))
