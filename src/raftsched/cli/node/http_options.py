@@ -106,8 +106,9 @@ def read_token(path: Path) -> str:
         raise ValueError(f"it must name a readable file: {error}") from None
     token = "\n".join(lines)
     if len(token) < MIN_TOKEN_LENGTH or not re.fullmatch(r"[!-~]+", token):
+        found = "" if token else ", but it is empty or has only comments"
         raise ValueError(
-            f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks;"
+            f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks{found};"
             " make one with: raftsched certs secret"
         )
     masking.register("a node's token files", token)

@@ -94,7 +94,8 @@ def _read(path: str) -> _Header:
         raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
     words = [word for line in lines for word in line.split()]
     if len(words) != 1:
-        raise InvalidField("must name a file that holds one token and nothing else", field=field)
+        found = "" if words else ", but the file is empty or has only comments"
+        raise InvalidField(f"must name a file that holds one token and nothing else{found}", field=field)
     return _metadata(words[0], field)
 
 
