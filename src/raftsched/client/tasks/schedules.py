@@ -90,6 +90,7 @@ class Registrar:
         self._packages = {*packages, *map(labels.package_of, tasks)}
         # Whether the application has schedules to manage, so that a failure to register them is worth an error.
         self.is_needed = is_unique or bool(self._specs)
+        self.has_schedules = bool(self._specs)
         # The number of rounds that have ended without an error.
         self.rounds = 0
         # For each schedule, the coordination labels that its job is expected to have. The dry run reports a job whose
@@ -320,7 +321,9 @@ async def keep_registered(registrar: Registrar, run_round: Callable[[], Awaitabl
         except Exception as error:
             if isinstance(error, InvalidField) and registrar.is_needed and not registrar.rounds:
                 raise
-            level = logging.ERROR if registrar.is_needed and type(error) is not logged else logging.DEBUG
+            # Without schedules, a round only prunes old ones, which is not expected of a role that may not do so.
+            matters = registrar.has_schedules if isinstance(error, PermissionDenied) else registrar.is_needed
+            level = logging.ERROR if matters and type(error) is not logged else logging.DEBUG
             trace = None if isinstance(error, RaftschedError) else error
             logger.log(level, "the schedules of the tasks are not registered: %s", error, exc_info=trace)
             logged = type(error)
