@@ -1,5 +1,6 @@
 """Starts the system's Chromium for Playwright."""
 
+import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -19,10 +20,19 @@ FLAGS = [
 ]
 
 
+def require_chromium() -> str:
+    """Returns Chromium's path, or skips the test.
+
+    The headless shell is preferred. It has the same engine, but does not build a browser window for each test, which
+    costs almost a second of CPU time.
+    """
+    return shutil.which("chromium-headless-shell") or require_program("chromium")
+
+
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """Starts a headless Chromium. Playwright keeps an event loop running in this thread until the context exits."""
-    path = require_program("chromium")
+    path = require_chromium()
     with (
         sync_playwright() as playwright,
         closing(playwright.chromium.launch(executable_path=path, args=FLAGS)) as browser,

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 from playwright.sync_api import Browser
 
-from tests.dashboard.browser import chromium
+from tests.dashboard.browser import chromium, require_chromium
 from tests.dashboard.shop import Shop, add_sample_jobs, add_unserved_queue, empty_shop
 from tests.dashboard.visitor import Visitor
 from tests.programs import require_program
@@ -28,7 +28,7 @@ def browser() -> Iterator[Browser]:
 @pytest.fixture(scope="package")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     """A cluster with sample jobs that all tests share. A test may change only what it has created under its `name`."""
-    require_program("chromium")
+    require_chromium()
     with empty_shop(tmp_path_factory.mktemp("shop") / "cluster") as shop:
         shop.start_worker("worker-1")
         add_unserved_queue(shop)
