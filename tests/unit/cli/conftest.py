@@ -52,7 +52,7 @@ class CommandLine:
         )
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
     directory: Path = tmp_path_factory.mktemp("cluster")
     with LocalCluster(directory, free_ports(1), "cli-tests") as cluster:
