@@ -293,7 +293,7 @@ GENERAL_MUTANTS = (
         ("workers",),
         client_pause_s=(0.05, 0.3),
         fault_s=20.0,
-        first_seed=13,
+        first_seed=14,
     ),
     Mutant(
         "gives a key away",

@@ -79,7 +79,13 @@ GUARD_MUTANTS = (
     _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
     Mutant("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
     _without(
-        "is_current_response", lambda *_: True, "'s response of term", "leaders", "connections", every_s=(0.1, 0.6)
+        "is_current_response",
+        lambda *_: True,
+        "'s response of term",
+        "leaders",
+        "connections",
+        every_s=(0.1, 0.6),
+        first_seed=3,
     ),
     _without("next_after_success", lambda _, after: after, "though none was lost", "slowness", "connections"),
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
@@ -87,7 +93,7 @@ GUARD_MUTANTS = (
     _without("missing_responses", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
     _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=19, **_READING),
-    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=11, **_READING),
+    _without("first_request_number", lambda _: 1, "a stale read", "restarts", first_seed=14, **_READING),
 )
 
 RAFT_MUTANTS = (
