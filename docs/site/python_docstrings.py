@@ -1,10 +1,14 @@
 """A Griffe extension that turns the SDK's plain-text docstrings and field comments into Markdown."""
 
+import gc
 import re
 from itertools import takewhile
 from typing import Any
 
 import griffe
+
+# Griffe keeps the syntax trees of the whole package. At the default threshold, scanning them slows the build markedly.
+gc.set_threshold(200_000)
 
 # A heading such as "Args:", followed by indented "name: text" entries.
 _ENTRY_LIST = re.compile(r"^(\S.*:)\n((?: {4}[\w*, ]+: .*\n?(?: {8}.*\n?)*)+)", re.MULTILINE)
