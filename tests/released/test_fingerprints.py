@@ -79,13 +79,13 @@ def test_canonical_bytes_decode_to_the_same_message() -> None:
         assert type(request).FromString(canonical_bytes(request)) == request
 
 
-# The two implementations order the entries of a map differently.
-@pytest.mark.parametrize("implementation", ["upb", "python"])
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_fingerprints_are_those_of_each_release(release: Released, implementation: str) -> None:
+def test_fingerprints_are_those_of_each_release(release: Released) -> None:
     messages = [*requests(release), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
     lines = "".join(f"{message.DESCRIPTOR.full_name} {message.SerializeToString().hex()}\n" for message in messages)
     stored = release.run("-m", fingerprints.__name__, given=lines).split()
-    choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={implementation}"
     assert len(stored) == len(messages) > 200
-    assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=lines).split() == stored
+    # The two implementations order the entries of a map differently.
+    for implementation in ("upb", "python"):
+        choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={implementation}"
+        assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=lines).split() == stored

@@ -1,6 +1,7 @@
 """Keeps the rules of the house, so that nobody has to remember them."""
 
 import ast
+import functools
 import graphlib
 import importlib.metadata
 import importlib.util
@@ -84,18 +85,21 @@ def text_files() -> Iterator[Path]:
                 yield path
 
 
-def imports_of(path: Path) -> Iterator[tuple[str, int]]:
-    """Absolute dotted names that a file imports, with their lines; `from a import b` yields a.b."""
+@functools.cache
+def imports_of(path: Path) -> list[tuple[str, int]]:
+    """Absolute dotted names that a file imports, with their lines; `from a import b` gives a.b."""
     package = path.relative_to(ROOT / "src").with_suffix("").parts[:-1]
+    imports = []
     for node in ast.walk(ast.parse(path.read_text(), str(path))):
         if isinstance(node, ast.Import):
             for alias in node.names:
-                yield alias.name, node.lineno
+                imports.append((alias.name, node.lineno))
         elif isinstance(node, ast.ImportFrom):
             base = ".".join(package[: len(package) - node.level + 1]) if node.level else ""
             module = ".".join(part for part in (base, node.module) if part)
             for alias in node.names:
-                yield f"{module}.{alias.name}", node.lineno
+                imports.append((f"{module}.{alias.name}", node.lineno))
+    return imports
 
 
 def relative(path: Path) -> str:
