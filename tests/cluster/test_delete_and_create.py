@@ -4,6 +4,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 
 from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
@@ -12,22 +13,22 @@ from tests.cluster.processes import now_ms
 
 # This many names are tested concurrently, so that their writes share Raft round trips.
 NAMES = 5
-ROUNDS = 200
 
 
-def test_jobs_are_deleted_and_created_again_under_their_names_a_thousand_times(shared_cluster: Cluster) -> None:
+@pytest.mark.parametrize("rounds", [21, pytest.param(200, marks=pytest.mark.soak)])
+def test_jobs_are_deleted_and_created_again_under_their_names(shared_cluster: Cluster, rounds: int) -> None:
     names = [f"again-{uuid.uuid4().hex[:8]}" for _ in range(NAMES)]
     with ThreadPoolExecutor(NAMES) as pool:
-        for done in [pool.submit(delete_and_create, shared_cluster, name) for name in names]:
+        for done in [pool.submit(delete_and_create, shared_cluster, name, rounds) for name in names]:
             done.result()
 
 
-def delete_and_create(cluster: Cluster, name: str) -> None:
+def delete_and_create(cluster: Cluster, name: str, rounds: int) -> None:
     """Creates and deletes a job repeatedly, through a different node each time, and reads it on all nodes."""
     job = job_pb2.Job(handler="h", name=name, run_at=timestamp(now_ms() + 3_600_000))
     read = job_pb2.GetJobRequest(name=job_pb2.JobName(name=name), read=job_pb2.ReadOptions(linearizable=True))
     nodes = cluster.api.nodes
-    for number in range(ROUNDS):
+    for number in range(rounds):
         create = job_pb2.CreateJobRequest(job=job, request_id=f"{name}-{number}")
         created = nodes[number % 3].jobs.CreateJob(create, timeout=30).job.id
         found = [node.jobs.GetJob.future(read, timeout=30) for node in nodes]

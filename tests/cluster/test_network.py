@@ -88,7 +88,11 @@ def block_inbound(cluster: Cluster, node: int) -> None:
             cluster.namespaces.cut_one_way(other, node)
 
 
-@pytest.mark.parametrize("fault", [isolate, block_inbound, pytest.param(unplug, marks=pytest.mark.soak)])
+# In the default run, the series of partitions below isolates the leader, and so does test_partitions.py.
+@pytest.mark.parametrize(
+    "fault",
+    [block_inbound, pytest.param(isolate, marks=pytest.mark.soak), pytest.param(unplug, marks=pytest.mark.soak)],
+)
 def test_every_job_runs_though_the_leader_is_cut_off_beyond_the_lease(
     cluster: Cluster, fault: Callable[[Cluster, int], None]
 ) -> None:

@@ -14,6 +14,8 @@ pytestmark = pytest.mark.cluster
 
 # A JavaScript number cannot represent this value exactly.
 LARGE = 2**63 + 1
+# For a test that checks behaviour but not layout. The phone is the harder screen, since it has less room for buttons.
+mainly_on_a_phone = pytest.mark.parametrize("screen", ["phone", pytest.param("desktop", marks=pytest.mark.soak)])
 
 
 def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, shop: Shop, name: str) -> None:
@@ -62,6 +64,7 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
     assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
 
 
+@mainly_on_a_phone
 def test_a_completed_job_is_paused_and_cancelled_for_its_queued_run(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, queue=name, interval={"every": "1s"}, overlap="QUEUE", max_runs=2)
     until(lambda: shop.get(f"jobs/{job}")["status"] == "COMPLETED", "the job has had its two ticks")
@@ -179,6 +182,7 @@ def test_bulk_actions_count_first_and_affect_only_matching_jobs(visitor: Visitor
     assert shop.get("jobs/refresh-prices")["status"] == "SCHEDULED"
 
 
+@mainly_on_a_phone
 def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Shop, name: str) -> None:
     full = [shop.dead_letter(f"{name}-{number}", f"{name}: mailbox {number} is full") for number in (11, 12)]
     other = shop.dead_letter(name, f"{name}: unknown domain")
@@ -195,6 +199,7 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
     visitor.sees("No failure matches")
 
 
+@mainly_on_a_phone
 def test_replay_all_applies_only_to_the_search_results(visitor: Visitor, shop: Shop, name: str) -> None:
     found = [shop.dead_letter(f"{name}-{cause}", f"{name}: mailbox {cause}") for cause in ("full", "locked")]
     other = shop.dead_letter(name, f"{name}: unknown domain")
@@ -275,6 +280,7 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     visitor.sees("Cancelled", within=visitor.heading)
 
 
+@mainly_on_a_phone
 def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: Visitor, shop: Shop, name: str) -> None:
     job = {"handler": "warehouse.step", "interval": {"every": "1s"}, "max_runs": 1}
     shop.call("POST", "workflows:ensure", name=name, nodes=[{"name": "fetch", "job": job}])
@@ -292,6 +298,7 @@ def test_a_completed_workflow_is_paused_and_cancelled_for_its_backfill(visitor: 
     visitor.sees("Cancelled", within=visitor.heading)
 
 
+@mainly_on_a_phone
 def test_pause_and_cancel_are_offered_after_a_step_is_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
     later = {"handler": "warehouse.step", "delay": "3600s"}
     nodes = [{"name": "fetch", "job": later}, {"name": "load", "job": {"handler": "x"}, "depends_on": ["fetch"]}]

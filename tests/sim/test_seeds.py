@@ -25,7 +25,7 @@ FAULT_S = 45.0
 
 
 # Seed 6 has blocks, which have a shorter test of their own.
-@pytest.mark.parametrize("seed", [*range(1, 6), *range(7, 11)])
+@pytest.mark.parametrize("seed", [*range(1, 6), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 11))])
 def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
     simulate(seed, fault_s=FAULT_S)
 

@@ -187,8 +187,9 @@ def big_node(tmp_path: Path) -> Iterable[Node]:
     node.machine.close()
 
 
-def test_100_000_jobs_occur_as_50_schedules_say_when_clocks_are_set_back(big_node: Node) -> None:
-    occurs_as_enumerated(big_node, AUTUMN, hours=3, jobs=100_000)
+@pytest.mark.parametrize("jobs", [20_000, pytest.param(100_000, marks=pytest.mark.soak)])
+def test_many_jobs_occur_as_50_schedules_say_when_clocks_are_set_back(big_node: Node, jobs: int) -> None:
+    occurs_as_enumerated(big_node, AUTUMN, hours=3, jobs=jobs)
 
 
 def test_jobs_occur_as_their_schedules_say_when_clocks_are_set_forward(big_node: Node) -> None:

@@ -407,8 +407,9 @@ def many(tmp_path: Path) -> Iterator[Node]:
     made.machine.close()
 
 
-def test_fifty_thousand_dead_letters_stay_and_are_all_replayed_in_batches(many: Node) -> None:
-    node, total, batch = many, 50_000, 10_000
+@pytest.mark.parametrize("total", [12_000, pytest.param(50_000, marks=pytest.mark.soak)])
+def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: Node, total: int) -> None:
+    node, batch = many, total // 5
     session = node.open_session(ttl_ms=LONG_MS)
     for _ in range(total // batch):
         node.create(batch, due_ms=START_MS, max_attempts=1)
