@@ -1,7 +1,18 @@
-"""The program that the suite runs, once for each language.
+"""The program that the suite runs, once for each language. It is a worker and a client.
 
-`PROGRAM worker` serves the queue "conformance" with four slots, until SIGTERM. GRACE_MS sets its grace period.
-It prints `begin ID` when a handler starts. If the cluster rejects it, it prints `error REASON` and exits with 1.
+When the SDK returns a typed error, the program prints `error REASON FIELD`. Any error makes it exit with 1. The SDK's
+log goes to stderr.
+
+## The worker
+
+`PROGRAM worker` serves a queue until SIGTERM. It prints `begin ID` when a handler starts.
+
+| Variable | Sets | Default |
+|---|---|---|
+| QUEUE | the queue | conformance |
+| SLOTS | the concurrency; 0 leaves it to the SDK | 4 |
+| GRACE_MS | the grace period | 60000 |
+| STUCK_AFTER_MS | the time after which a stopped handler counts as stuck | the SDK's |
 
 | Handler | Payload | Behaviour |
 |---|---|---|
@@ -10,21 +21,70 @@ It prints `begin ID` when a handler starts. If the cluster rejects it, it prints
 | add | {"a", "b"} | returns {"sum"} |
 | describe | | returns its idempotency key, attempt and token, separated by blanks |
 | hold | a path | reports 3 of 10, "holding", until the file exists; prints `stopped ID REASON` if it is stopped |
-| fail | plain, permanent, later, snooze or crash | fails in that way; the plain error's class is app.Declined |
+| fail | plain, permanent, later, snooze, crash, odd, derived or leak | fails in that way; see below |
 | resume | | returns its last progress; without one, reports {"cursor": 7} and fails |
 | follow | a step | returns that step's result and "!" |
 | once | {"key", "ms", "failures"} | see below |
+| compute | a number | yields to the event loop once, if there is one; then spins for that many ms without yielding |
+| block | a path | does not yield, and ignores being stopped, until the file exists |
+| hang | | waits forever without blocking others, and ignores being stopped |
+| long | {"stops", "then"} | see below |
+| consume | bytes | copies its payload, destroys the original, and returns the copy; see below |
+| register | | adds a handler "late" to its running worker; returns "refused" if that throws or panics, or "accepted" |
+
+`fail` always has "declined" in its error:
+
+* plain: the error's class is app.Declined.
+* odd: the error wraps a nil pointer (Go), or an error that has "a-secret" in a property (Python and TypeScript).
+* derived: the error's type is CardDeclined, and the program gives it no explicit class name. It extends (in Go: wraps)
+  the type PaymentError.
+* leak: the message is "declined: " and the value of RAFTSCHED_TOKEN.
 
 `once` claims the dedup key `key`, or its idempotency key if `key` is empty. The deduplicated work prints `effect KEY`,
 sleeps for `ms`, and returns "LANGUAGE/TOKEN". The handler prints `saw KEY RESULT`, fails its first `failures` attempts,
 and then returns the result.
 
-In Go and TypeScript, `fail` also accepts "odd". The error then wraps a nil pointer (Go), or an error that has
-"a-secret" in a property (TypeScript).
+`long` counts the stops that it has outlived. N is its last progress, or 0. If N equals `stops`, it returns N. Otherwise
+it reports the progress N, waits until its worker is draining, and prints `draining ID`. If `then` is "yield", it then
+reports N + 1 and snoozes for 1 ms. Otherwise it waits until it is stopped, prints `stopped ID REASON`, cleans up for
+50 ms, reports N + 1, and ends as `then` says: "return", "raise" (a permanent error) or "snooze" (for 60 s).
 
-The programs in Go and TypeScript are clients too, and print `error REASON FIELD` when a call fails:
+`consume` does the worst that its language allows: Go overwrites the slice up to its capacity, and TypeScript transfers
+the underlying ArrayBuffer. Python's bytes cannot be changed.
+
+## The client
 
 * `PROGRAM create NAME TIMEOUT_MS` creates a cron job, reads it back, and prints its id and name.
 * `PROGRAM wait JOB_ID` waits for the job's result, and prints it.
 * `PROGRAM tour NAMESPACE` makes each kind of call, and prints a line for each. It needs a worker.
+* `PROGRAM list` prints the id of each job, one per line.
+* `PROGRAM calls TIMEOUT_MS` makes one call for each line of stdin, with one client, and prints one line for it at once.
+  After a failed call it prints a line that begins with `error`, and continues.
+
+  | Line, as JSON | Call | Prints |
+  |---|---|---|
+  | {"send": HANDLER, "queue", "kind", "value"} | creates a job that runs now, with the value as payload | the job's id |
+  | {"read": "JOB_ID", "kind"} | waits for the job's result, and reads it as that kind | {"value"} |
+
+* `PROGRAM misspell job|client|worker` passes the unknown option `colour` to a create of "echo", to a new client or to
+  a new worker, and prints `accepted` if nothing is thrown. Go lacks this command: the suite asks its compiler instead.
+
+## Values
+
+A "value" above and below is a JSON notation. The program converts it to and from the native type of its kind.
+
+| Kind | Notation | Python | Go | TypeScript |
+|---|---|---|---|---|
+| text | a string | str | string | `text` |
+| bytes | a string of hex digits | bytes | []byte | `bytes` |
+| json | the value itself | Any | any | `json()` |
+| record | {"name": a string, "data": hex digits} | a dataclass | a struct with []byte | an object with a Uint8Array |
+
+The worker has three more handlers for each kind:
+
+| Handler | Payload | Behaviour |
+|---|---|---|
+| take.KIND | a native value | returns {"value"} |
+| give.KIND | {"value"} | returns the native value |
+| keep.KIND | {"key", "value"} | deduplicates work that returns the native value; returns {"value"} of what it got |
 """
