@@ -279,6 +279,65 @@ func (SkipReason) EnumDescriptor() ([]byte, []int) {
 	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
+// Says which kind of value the bytes of a result stand for.
+type ResultEncoding int32
+
+const (
+	// The handler returned no value, its worker sent no encoding, or the result was stored below cluster level 4.
+	ResultEncoding_RESULT_ENCODING_UNSPECIFIED ResultEncoding = 0
+	ResultEncoding_RESULT_ENCODING_BYTES       ResultEncoding = 1
+	// A string in UTF-8.
+	ResultEncoding_RESULT_ENCODING_TEXT ResultEncoding = 2
+	ResultEncoding_RESULT_ENCODING_JSON ResultEncoding = 3
+	// Bytes, written as a JSON string in base64 of either alphabet. Python tasks return bytes in this form.
+	ResultEncoding_RESULT_ENCODING_JSON_BYTES ResultEncoding = 4
+)
+
+// Enum value maps for ResultEncoding.
+var (
+	ResultEncoding_name = map[int32]string{
+		0: "RESULT_ENCODING_UNSPECIFIED",
+		1: "RESULT_ENCODING_BYTES",
+		2: "RESULT_ENCODING_TEXT",
+		3: "RESULT_ENCODING_JSON",
+		4: "RESULT_ENCODING_JSON_BYTES",
+	}
+	ResultEncoding_value = map[string]int32{
+		"RESULT_ENCODING_UNSPECIFIED": 0,
+		"RESULT_ENCODING_BYTES":       1,
+		"RESULT_ENCODING_TEXT":        2,
+		"RESULT_ENCODING_JSON":        3,
+		"RESULT_ENCODING_JSON_BYTES":  4,
+	}
+)
+
+func (x ResultEncoding) Enum() *ResultEncoding {
+	p := new(ResultEncoding)
+	*p = x
+	return p
+}
+
+func (x ResultEncoding) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ResultEncoding) Descriptor() protoreflect.EnumDescriptor {
+	return file_raftsched_v1_execution_proto_enumTypes[4].Descriptor()
+}
+
+func (ResultEncoding) Type() protoreflect.EnumType {
+	return &file_raftsched_v1_execution_proto_enumTypes[4]
+}
+
+func (x ResultEncoding) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ResultEncoding.Descriptor instead.
+func (ResultEncoding) EnumDescriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{4}
+}
+
 type Execution struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Id           uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1998,7 +2057,10 @@ type ReplayDeadLettersRequest struct {
 	// 1–1,000 executions in DEAD_LETTER.
 	ExecutionIds []uint64 `protobuf:"varint,1,rep,packed,name=execution_ids,json=executionIds,proto3" json:"execution_ids,omitempty"`
 	// A dead letter is replayed at most once, with or without a request id.
-	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// Starts each new execution with the last progress of its dead letter. It has no effect on a dead letter that was
+	// replayed before. Needs cluster level 4.
+	KeepProgress  bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2045,6 +2107,13 @@ func (x *ReplayDeadLettersRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *ReplayDeadLettersRequest) GetKeepProgress() bool {
+	if x != nil {
+		return x.KeepProgress
+	}
+	return false
 }
 
 type ReplayDeadLettersResponse struct {
@@ -2871,8 +2940,10 @@ func (x *GetResultRequest) GetRead() *ReadOptions {
 type GetResultResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 64 KiB.
-	Result        []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
-	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	Result []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	Index  uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// Since 0.4.0.
+	Encoding      ResultEncoding `protobuf:"varint,3,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2919,6 +2990,13 @@ func (x *GetResultResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *GetResultResponse) GetEncoding() ResultEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return ResultEncoding_RESULT_ENCODING_UNSPECIFIED
 }
 
 var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
@@ -3105,11 +3183,12 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.raftsched.v1.FailureGroupR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
-	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"r\n" +
+	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"\x97\x01\n" +
 	"\x18ReplayDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12#\n" +
+	"\rkeep_progress\x18\x03 \x01(\bR\fkeepProgressB\r\n" +
 	"\v_request_id\"]\n" +
 	"\x19ReplayDeadLettersResponse\x12*\n" +
 	"\x11new_execution_ids\x18\x01 \x03(\x04R\x0fnewExecutionIds\x12\x14\n" +
@@ -3171,10 +3250,11 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"d\n" +
 	"\x10GetResultRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12-\n" +
-	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"A\n" +
+	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"{\n" +
 	"\x11GetResultResponse\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index*\x9f\x02\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x128\n" +
+	"\bencoding\x18\x03 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding*\x9f\x02\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_PENDING\x10\x01\x12\x1a\n" +
@@ -3209,7 +3289,13 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x1aSKIP_REASON_START_DEADLINE\x10\x05\x12\x18\n" +
 	"\x14SKIP_REASON_CALENDAR\x10\x06\x12\x17\n" +
 	"\x13SKIP_REASON_UPDATED\x10\a\x12\x18\n" +
-	"\x14SKIP_REASON_UPSTREAM\x10\b2\x86\t\n" +
+	"\x14SKIP_REASON_UPSTREAM\x10\b*\xa0\x01\n" +
+	"\x0eResultEncoding\x12\x1f\n" +
+	"\x1bRESULT_ENCODING_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15RESULT_ENCODING_BYTES\x10\x01\x12\x18\n" +
+	"\x14RESULT_ENCODING_TEXT\x10\x02\x12\x18\n" +
+	"\x14RESULT_ENCODING_JSON\x10\x03\x12\x1e\n" +
+	"\x1aRESULT_ENCODING_JSON_BYTES\x10\x042\x86\t\n" +
 	"\x10ExecutionService\x12U\n" +
 	"\fGetExecution\x12!.raftsched.v1.GetExecutionRequest\x1a\".raftsched.v1.GetExecutionResponse\x12[\n" +
 	"\x0eListExecutions\x12#.raftsched.v1.ListExecutionsRequest\x1a$.raftsched.v1.ListExecutionsResponse\x12s\n" +
@@ -3237,143 +3323,145 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_execution_proto_rawDescData
 }
 
-var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
 	(AttemptOutcome)(0),                    // 2: raftsched.v1.AttemptOutcome
 	(SkipReason)(0),                        // 3: raftsched.v1.SkipReason
-	(*Execution)(nil),                      // 4: raftsched.v1.Execution
-	(*Progress)(nil),                       // 5: raftsched.v1.Progress
-	(*ExecutionFilter)(nil),                // 6: raftsched.v1.ExecutionFilter
-	(*Attempt)(nil),                        // 7: raftsched.v1.Attempt
-	(*GetExecutionRequest)(nil),            // 8: raftsched.v1.GetExecutionRequest
-	(*GetExecutionResponse)(nil),           // 9: raftsched.v1.GetExecutionResponse
-	(*ListExecutionsRequest)(nil),          // 10: raftsched.v1.ListExecutionsRequest
-	(*ListExecutionsResponse)(nil),         // 11: raftsched.v1.ListExecutionsResponse
-	(*SkippedOccurrence)(nil),              // 12: raftsched.v1.SkippedOccurrence
-	(*ListSkippedOccurrencesRequest)(nil),  // 13: raftsched.v1.ListSkippedOccurrencesRequest
-	(*ListSkippedOccurrencesResponse)(nil), // 14: raftsched.v1.ListSkippedOccurrencesResponse
-	(*DeadLetter)(nil),                     // 15: raftsched.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),         // 16: raftsched.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),        // 17: raftsched.v1.ListDeadLettersResponse
-	(*FailureGroup)(nil),                   // 18: raftsched.v1.FailureGroup
-	(*FailedStep)(nil),                     // 19: raftsched.v1.FailedStep
-	(*ListFailureGroupsRequest)(nil),       // 20: raftsched.v1.ListFailureGroupsRequest
-	(*ListFailureGroupsResponse)(nil),      // 21: raftsched.v1.ListFailureGroupsResponse
-	(*ReplayDeadLettersRequest)(nil),       // 22: raftsched.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),      // 23: raftsched.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),      // 24: raftsched.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil),     // 25: raftsched.v1.DiscardDeadLettersResponse
-	(*ListOccurrencesRequest)(nil),         // 26: raftsched.v1.ListOccurrencesRequest
-	(*Occurrence)(nil),                     // 27: raftsched.v1.Occurrence
-	(*ListOccurrencesResponse)(nil),        // 28: raftsched.v1.ListOccurrencesResponse
-	(*CancelExecutionRequest)(nil),         // 29: raftsched.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),        // 30: raftsched.v1.CancelExecutionResponse
-	(*RetryExecutionRequest)(nil),          // 31: raftsched.v1.RetryExecutionRequest
-	(*RetryExecutionResponse)(nil),         // 32: raftsched.v1.RetryExecutionResponse
-	(*RetryJobRequest)(nil),                // 33: raftsched.v1.RetryJobRequest
-	(*RetryJobResponse)(nil),               // 34: raftsched.v1.RetryJobResponse
-	(*GetResultRequest)(nil),               // 35: raftsched.v1.GetResultRequest
-	(*GetResultResponse)(nil),              // 36: raftsched.v1.GetResultResponse
-	nil,                                    // 37: raftsched.v1.ExecutionFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),          // 38: google.protobuf.Timestamp
-	(*ReadOptions)(nil),                    // 39: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 40: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 41: raftsched.v1.JobName
+	(ResultEncoding)(0),                    // 4: raftsched.v1.ResultEncoding
+	(*Execution)(nil),                      // 5: raftsched.v1.Execution
+	(*Progress)(nil),                       // 6: raftsched.v1.Progress
+	(*ExecutionFilter)(nil),                // 7: raftsched.v1.ExecutionFilter
+	(*Attempt)(nil),                        // 8: raftsched.v1.Attempt
+	(*GetExecutionRequest)(nil),            // 9: raftsched.v1.GetExecutionRequest
+	(*GetExecutionResponse)(nil),           // 10: raftsched.v1.GetExecutionResponse
+	(*ListExecutionsRequest)(nil),          // 11: raftsched.v1.ListExecutionsRequest
+	(*ListExecutionsResponse)(nil),         // 12: raftsched.v1.ListExecutionsResponse
+	(*SkippedOccurrence)(nil),              // 13: raftsched.v1.SkippedOccurrence
+	(*ListSkippedOccurrencesRequest)(nil),  // 14: raftsched.v1.ListSkippedOccurrencesRequest
+	(*ListSkippedOccurrencesResponse)(nil), // 15: raftsched.v1.ListSkippedOccurrencesResponse
+	(*DeadLetter)(nil),                     // 16: raftsched.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),         // 17: raftsched.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),        // 18: raftsched.v1.ListDeadLettersResponse
+	(*FailureGroup)(nil),                   // 19: raftsched.v1.FailureGroup
+	(*FailedStep)(nil),                     // 20: raftsched.v1.FailedStep
+	(*ListFailureGroupsRequest)(nil),       // 21: raftsched.v1.ListFailureGroupsRequest
+	(*ListFailureGroupsResponse)(nil),      // 22: raftsched.v1.ListFailureGroupsResponse
+	(*ReplayDeadLettersRequest)(nil),       // 23: raftsched.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),      // 24: raftsched.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),      // 25: raftsched.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil),     // 26: raftsched.v1.DiscardDeadLettersResponse
+	(*ListOccurrencesRequest)(nil),         // 27: raftsched.v1.ListOccurrencesRequest
+	(*Occurrence)(nil),                     // 28: raftsched.v1.Occurrence
+	(*ListOccurrencesResponse)(nil),        // 29: raftsched.v1.ListOccurrencesResponse
+	(*CancelExecutionRequest)(nil),         // 30: raftsched.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),        // 31: raftsched.v1.CancelExecutionResponse
+	(*RetryExecutionRequest)(nil),          // 32: raftsched.v1.RetryExecutionRequest
+	(*RetryExecutionResponse)(nil),         // 33: raftsched.v1.RetryExecutionResponse
+	(*RetryJobRequest)(nil),                // 34: raftsched.v1.RetryJobRequest
+	(*RetryJobResponse)(nil),               // 35: raftsched.v1.RetryJobResponse
+	(*GetResultRequest)(nil),               // 36: raftsched.v1.GetResultRequest
+	(*GetResultResponse)(nil),              // 37: raftsched.v1.GetResultResponse
+	nil,                                    // 38: raftsched.v1.ExecutionFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),          // 39: google.protobuf.Timestamp
+	(*ReadOptions)(nil),                    // 40: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 41: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 42: raftsched.v1.JobName
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	38, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	39, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	38, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	38, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	38, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	38, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	38, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	39, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	39, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	39, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	39, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	39, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
-	7,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	38, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
-	5,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	38, // 11: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	8,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
+	39, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	6,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
+	39, // 11: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
 	0,  // 12: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	37, // 13: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	38, // 14: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	38, // 15: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	38, // 16: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	38, // 17: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	38, // 18: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	38, // 13: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	39, // 14: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	39, // 15: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	39, // 16: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	39, // 17: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	39, // 18: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	2,  // 19: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	39, // 20: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 21: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	39, // 22: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	6,  // 23: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	4,  // 24: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	40, // 25: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38, // 26: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	40, // 20: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	5,  // 21: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	40, // 22: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	7,  // 23: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	5,  // 24: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
+	41, // 25: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	39, // 26: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
 	3,  // 27: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	38, // 28: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	39, // 29: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	41, // 30: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	12, // 31: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
-	4,  // 32: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	38, // 33: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	39, // 34: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
-	6,  // 35: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	15, // 36: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	40, // 37: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38, // 38: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	38, // 39: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
-	4,  // 40: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	19, // 41: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	38, // 42: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	6,  // 43: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	39, // 44: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	18, // 45: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	40, // 46: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38, // 47: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	38, // 48: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	39, // 49: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	41, // 50: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	38, // 51: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	38, // 52: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	4,  // 53: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	39, // 28: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	40, // 29: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	42, // 30: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	13, // 31: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
+	5,  // 32: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
+	39, // 33: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	40, // 34: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	7,  // 35: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	16, // 36: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
+	41, // 37: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	39, // 38: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	39, // 39: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	5,  // 40: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
+	20, // 41: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	39, // 42: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	7,  // 43: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	40, // 44: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	19, // 45: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	41, // 46: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	39, // 47: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	39, // 48: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	40, // 49: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	42, // 50: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	39, // 51: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	39, // 52: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 53: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
 	3,  // 54: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	27, // 55: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	40, // 56: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	4,  // 57: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	4,  // 58: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	41, // 59: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	39, // 60: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	8,  // 61: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	10, // 62: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	13, // 63: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	26, // 64: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	29, // 65: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	31, // 66: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	33, // 67: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	35, // 68: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	16, // 69: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	20, // 70: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	22, // 71: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	24, // 72: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	9,  // 73: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	11, // 74: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	14, // 75: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	28, // 76: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	30, // 77: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	32, // 78: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	34, // 79: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	36, // 80: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	17, // 81: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	21, // 82: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	23, // 83: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	25, // 84: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	73, // [73:85] is the sub-list for method output_type
-	61, // [61:73] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	28, // 55: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	41, // 56: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 57: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 58: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	42, // 59: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	40, // 60: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 61: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	9,  // 62: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	11, // 63: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	14, // 64: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	27, // 65: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	30, // 66: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	32, // 67: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	34, // 68: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	36, // 69: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	17, // 70: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	21, // 71: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	23, // 72: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	25, // 73: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	10, // 74: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	12, // 75: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	15, // 76: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	29, // 77: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	31, // 78: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	33, // 79: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	35, // 80: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	37, // 81: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	18, // 82: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	22, // 83: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	24, // 84: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	26, // 85: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	74, // [74:86] is the sub-list for method output_type
+	62, // [62:74] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -3398,7 +3486,7 @@ func file_raftsched_v1_execution_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -1540,9 +1540,11 @@ type Completed struct {
 	EndedMs   []int64 `protobuf:"varint,4,rep,packed,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
 	// Empty if no handler returned a result; otherwise one for each execution. A result above 64 KiB fails its execution
 	// permanently, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.
-	Results       [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Results [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
+	// Empty, or one for each of `results`. Stored from cluster level 4 on; earlier nodes ignore it. Since 0.4.0.
+	ResultEncodings []ResultEncoding `protobuf:"varint,6,rep,packed,name=result_encodings,json=resultEncodings,proto3,enum=raftsched.v1.ResultEncoding" json:"result_encodings,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Completed) Reset() {
@@ -1606,6 +1608,13 @@ func (x *Completed) GetEndedMs() []int64 {
 func (x *Completed) GetResults() [][]byte {
 	if x != nil {
 		return x.Results
+	}
+	return nil
+}
+
+func (x *Completed) GetResultEncodings() []ResultEncoding {
+	if x != nil {
+		return x.ResultEncodings
 	}
 	return nil
 }
@@ -2316,7 +2325,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\"\x90\x04\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\x90\x04\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -2422,14 +2431,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x03Ack\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12/\n" +
 	"\x06leases\x18\x02 \x03(\v2\x17.raftsched.v1.CompletedR\x06leases\x12(\n" +
-	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\"\x9a\x01\n" +
+	"\x05notes\x18\x03 \x03(\v2\x12.raftsched.v1.NoteR\x05notes\"\xe3\x01\n" +
 	"\tCompleted\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
 	"\rexecution_ids\x18\x02 \x03(\x06R\fexecutionIds\x12\x1d\n" +
 	"\n" +
 	"started_ms\x18\x03 \x03(\x03R\tstartedMs\x12\x19\n" +
 	"\bended_ms\x18\x04 \x03(\x03R\aendedMs\x12\x18\n" +
-	"\aresults\x18\x05 \x03(\fR\aresults\"\xad\x01\n" +
+	"\aresults\x18\x05 \x03(\fR\aresults\x12G\n" +
+	"\x10result_encodings\x18\x06 \x03(\x0e2\x1c.raftsched.v1.ResultEncodingR\x0fresultEncodings\"\xad\x01\n" +
 	"\x04Fail\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\bfailures\x18\x02 \x03(\v2\x15.raftsched.v1.FailureR\bfailures\x12(\n" +
@@ -2542,6 +2552,7 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*Drain)(nil),             // 28: raftsched.v1.Drain
 	(*SessionLost)(nil),       // 29: raftsched.v1.SessionLost
 	nil,                       // 30: raftsched.v1.LeaseBatch.ProgressEntry
+	(ResultEncoding)(0),       // 31: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	4,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
@@ -2571,20 +2582,21 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	13, // 24: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
 	18, // 25: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
 	21, // 26: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	20, // 27: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	21, // 28: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	22, // 29: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	13, // 30: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	1,  // 31: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	13, // 32: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	22, // 33: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	2,  // 34: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	3,  // 35: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	35, // [35:36] is the sub-list for method output_type
-	34, // [34:35] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	31, // 27: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	20, // 28: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	21, // 29: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	22, // 30: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	13, // 31: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	1,  // 32: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	13, // 33: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	22, // 34: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	2,  // 35: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	3,  // 36: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	36, // [36:37] is the sub-list for method output_type
+	35, // [35:36] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -2592,6 +2604,7 @@ func file_raftsched_v1_worker_proto_init() {
 	if File_raftsched_v1_worker_proto != nil {
 		return
 	}
+	file_raftsched_v1_execution_proto_init()
 	file_raftsched_v1_worker_proto_msgTypes[0].OneofWrappers = []any{
 		(*WorkerMessage_Hello)(nil),
 		(*WorkerMessage_Credit)(nil),

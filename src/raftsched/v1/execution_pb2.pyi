@@ -49,6 +49,14 @@ class SkipReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SKIP_REASON_CALENDAR: _ClassVar[SkipReason]
     SKIP_REASON_UPDATED: _ClassVar[SkipReason]
     SKIP_REASON_UPSTREAM: _ClassVar[SkipReason]
+
+class ResultEncoding(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RESULT_ENCODING_UNSPECIFIED: _ClassVar[ResultEncoding]
+    RESULT_ENCODING_BYTES: _ClassVar[ResultEncoding]
+    RESULT_ENCODING_TEXT: _ClassVar[ResultEncoding]
+    RESULT_ENCODING_JSON: _ClassVar[ResultEncoding]
+    RESULT_ENCODING_JSON_BYTES: _ClassVar[ResultEncoding]
 EXECUTION_STATE_UNSPECIFIED: ExecutionState
 EXECUTION_STATE_PENDING: ExecutionState
 EXECUTION_STATE_LEASED: ExecutionState
@@ -79,6 +87,11 @@ SKIP_REASON_START_DEADLINE: SkipReason
 SKIP_REASON_CALENDAR: SkipReason
 SKIP_REASON_UPDATED: SkipReason
 SKIP_REASON_UPSTREAM: SkipReason
+RESULT_ENCODING_UNSPECIFIED: ResultEncoding
+RESULT_ENCODING_BYTES: ResultEncoding
+RESULT_ENCODING_TEXT: ResultEncoding
+RESULT_ENCODING_JSON: ResultEncoding
+RESULT_ENCODING_JSON_BYTES: ResultEncoding
 
 class Execution(_message.Message):
     __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress")
@@ -410,12 +423,14 @@ class ListFailureGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class ReplayDeadLettersRequest(_message.Message):
-    __slots__ = ("execution_ids", "request_id")
+    __slots__ = ("execution_ids", "request_id", "keep_progress")
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     request_id: str
-    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    keep_progress: bool
+    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ...) -> None: ...
 
 class ReplayDeadLettersResponse(_message.Message):
     __slots__ = ("new_execution_ids", "index")
@@ -544,9 +559,11 @@ class GetResultRequest(_message.Message):
     def __init__(self, execution_id: _Optional[int] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetResultResponse(_message.Message):
-    __slots__ = ("result", "index")
+    __slots__ = ("result", "index", "encoding")
     RESULT_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
     result: bytes
     index: int
-    def __init__(self, result: _Optional[bytes] = ..., index: _Optional[int] = ...) -> None: ...
+    encoding: ResultEncoding
+    def __init__(self, result: _Optional[bytes] = ..., index: _Optional[int] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ...) -> None: ...

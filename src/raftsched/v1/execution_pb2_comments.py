@@ -81,6 +81,7 @@ COMMENTS = {
     'raftsched.v1.ListFailureGroupsResponse.groups': 'Sorted by count, the largest first.',
     'raftsched.v1.ReplayDeadLettersRequest.execution_ids': '1–1,000 executions in DEAD_LETTER.',
     'raftsched.v1.ReplayDeadLettersRequest.request_id': 'A dead letter is replayed at most once, with or without a request id.',
+    'raftsched.v1.ReplayDeadLettersRequest.keep_progress': 'Starts each new execution with the last progress of its dead letter. It has no effect on a dead letter that was replayed before. Needs cluster level 4.',
     'raftsched.v1.ReplayDeadLettersResponse.new_execution_ids': 'In the order of the request.',
     'raftsched.v1.DiscardDeadLettersRequest.execution_ids': '1–1,000 executions in DEAD_LETTER.',
     'raftsched.v1.DiscardDeadLettersRequest.request_id': 'A dead letter is discarded at most once, with or without a request id.',
@@ -98,4 +99,9 @@ COMMENTS = {
     'raftsched.v1.RetryJobRequest.request_id': 'Repeating the request with this id returns the original response. It does not affect retries that were scheduled since.',
     'raftsched.v1.RetryJobResponse.execution_ids': 'The executions whose wait has ended, oldest first.',
     'raftsched.v1.GetResultResponse.result': 'Up to 64 KiB.',
+    'raftsched.v1.GetResultResponse.encoding': 'Since 0.4.0.',
+    'raftsched.v1.ResultEncoding': 'Says which kind of value the bytes of a result stand for.',
+    'raftsched.v1.ResultEncoding.RESULT_ENCODING_UNSPECIFIED': 'The handler returned no value, its worker sent no encoding, or the result was stored below cluster level 4.',
+    'raftsched.v1.ResultEncoding.RESULT_ENCODING_TEXT': 'A string in UTF-8.',
+    'raftsched.v1.ResultEncoding.RESULT_ENCODING_JSON_BYTES': 'Bytes, written as a JSON string in base64 of either alphabet. Python tasks return bytes in this form.',
 }

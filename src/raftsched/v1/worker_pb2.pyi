@@ -1,3 +1,4 @@
+from raftsched.v1 import execution_pb2 as _execution_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -252,18 +253,20 @@ class Ack(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., leases: _Optional[_Iterable[_Union[Completed, _Mapping]]] = ..., notes: _Optional[_Iterable[_Union[Note, _Mapping]]] = ...) -> None: ...
 
 class Completed(_message.Message):
-    __slots__ = ("token", "execution_ids", "started_ms", "ended_ms", "results")
+    __slots__ = ("token", "execution_ids", "started_ms", "ended_ms", "results", "result_encodings")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
     ENDED_MS_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    RESULT_ENCODINGS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     started_ms: _containers.RepeatedScalarFieldContainer[int]
     ended_ms: _containers.RepeatedScalarFieldContainer[int]
     results: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., started_ms: _Optional[_Iterable[int]] = ..., ended_ms: _Optional[_Iterable[int]] = ..., results: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    result_encodings: _containers.RepeatedScalarFieldContainer[_execution_pb2.ResultEncoding]
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., started_ms: _Optional[_Iterable[int]] = ..., ended_ms: _Optional[_Iterable[int]] = ..., results: _Optional[_Iterable[bytes]] = ..., result_encodings: _Optional[_Iterable[_Union[_execution_pb2.ResultEncoding, str]]] = ...) -> None: ...
 
 class Fail(_message.Message):
     __slots__ = ("sequence", "failures", "notes", "wants_dead_letters")

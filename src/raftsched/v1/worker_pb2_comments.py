@@ -51,6 +51,7 @@ COMMENTS = {
     'raftsched.v1.Ack.notes': 'Output and progress, which are stored before the executions finish. An Ack without leases carries the notes of handlers that are still running, or were stopped.',
     'raftsched.v1.Completed.started_ms': "Times by the worker's clock. Both columns need one value for each execution.",
     'raftsched.v1.Completed.results': 'Empty if no handler returned a result; otherwise one for each execution. A result above 64 KiB fails its execution permanently, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.',
+    'raftsched.v1.Completed.result_encodings': 'Empty, or one for each of `results`. Stored from cluster level 4 on; earlier nodes ignore it. Since 0.4.0.',
     'raftsched.v1.Fail.sequence': 'See Ack.sequence.',
     'raftsched.v1.Fail.notes': 'Output and progress, which are stored before the attempts end.',
     'raftsched.v1.Fail.wants_dead_letters': 'Asks for Confirm.dead_letters. Since 0.3.0.',

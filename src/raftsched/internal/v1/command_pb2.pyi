@@ -468,10 +468,12 @@ class CancelJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: bool = ...) -> None: ...
 
 class ReplayDeadLetters(_message.Message):
-    __slots__ = ("executions",)
+    __slots__ = ("executions", "keep_progress")
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     executions: bytes
-    def __init__(self, executions: _Optional[bytes] = ...) -> None: ...
+    keep_progress: bool
+    def __init__(self, executions: _Optional[bytes] = ..., keep_progress: bool = ...) -> None: ...
 
 class DiscardDeadLetters(_message.Message):
     __slots__ = ("executions",)
@@ -732,18 +734,20 @@ class Ack(_message.Message):
     def __init__(self, blocks: _Optional[_Iterable[_Union[CompletedBlock, _Mapping]]] = ...) -> None: ...
 
 class CompletedBlock(_message.Message):
-    __slots__ = ("token", "executions", "started_ms", "ended_ms", "results")
+    __slots__ = ("token", "executions", "started_ms", "ended_ms", "results", "result_encodings")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
     ENDED_MS_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    RESULT_ENCODINGS_FIELD_NUMBER: _ClassVar[int]
     token: int
     executions: bytes
     started_ms: bytes
     ended_ms: bytes
     results: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., results: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    result_encodings: bytes
+    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., results: _Optional[_Iterable[bytes]] = ..., result_encodings: _Optional[bytes] = ...) -> None: ...
 
 class Fail(_message.Message):
     __slots__ = ("failures", "blocks")
