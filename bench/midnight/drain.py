@@ -46,6 +46,27 @@ def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
     return not 0 < status.oldest_due_time.ToMilliseconds() < due_ms + _TIMEOUT_S * 1_000
 
 
+def register_and_drain(cluster: Cluster, load: Load, creates_per_s: float) -> tuple[int, dict[str, Any]]:
+    """Runs the load on a started cluster with workers. Returns the due time in ms, and the resources that were used."""
+    empty, began_s = take_snapshot(cluster), time.time()
+    lead_s = 4 + load.create_effort / creates_per_s
+    due_ms = math.ceil(began_s + lead_s) * 1_000
+    register(cluster, load, due_ms)
+    create_s, quiet_from_ms = time.time() - began_s, due_ms - QUIET_BEFORE_DUE_S * 1_000
+    if now_ms() > quiet_from_ms:
+        raise SystemExit(f"creating took {create_s:.1f} s, past the due time: give a lower --creates-per-s")
+    until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", lead_s + 10)
+    before = take_snapshot(cluster)
+    with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
+        until(lambda: is_over(cluster, load, due_ms), "all jobs have run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
+    after = take_snapshot(cluster)
+    return due_ms, {
+        "create_per_s": round(load.registered / create_s),
+        "node_mib": max(memory.peaks_mib().values()),
+        **costs(load.due, empty, before, after),
+    }
+
+
 def one_run(
     load: Load,
     directory: Path,
@@ -60,18 +81,7 @@ def one_run(
             node.command[0] = python
         cluster.start()
         workers = [cluster.start_worker(f"worker-{number}", python=python) for number in (1, 2)]
-        empty, began_s = take_snapshot(cluster), time.time()
-        lead_s = 4 + load.create_effort / creates_per_s
-        due_ms = math.ceil(began_s + lead_s) * 1_000
-        register(cluster, load, due_ms)
-        create_s, quiet_from_ms = time.time() - began_s, due_ms - QUIET_BEFORE_DUE_S * 1_000
-        if now_ms() > quiet_from_ms:
-            raise SystemExit(f"creating took {create_s:.1f} s, past the due time: give a lower --creates-per-s")
-        until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", lead_s + 10)
-        before = take_snapshot(cluster)
-        with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
-            until(lambda: is_over(cluster, load, due_ms), "all jobs have run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
-        after = take_snapshot(cluster)
+        due_ms, used = register_and_drain(cluster, load, creates_per_s)
         cluster.wait_equal_digests()
         for worker in workers:
             worker.terminate()
@@ -82,7 +92,5 @@ def one_run(
         "drain_per_s": round(load.due / drain_s),
         "last_late_s": round(drain_s - (load.spread_s - 1), 1),
         "start_delay_ms": percentiles_ms((starts_ms - due_ms).tolist()),
-        "create_per_s": round(load.registered / create_s),
-        "node_mib": max(memory.peaks_mib().values()),
-        **costs(load.due, empty, before, after),
+        **used,
     }

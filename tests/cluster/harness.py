@@ -193,6 +193,12 @@ class Cluster:
         """Starts a worker and returns it once it has a session. It connects to `addresses`, by default to all nodes."""
         command = [python, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
         command += [f"--node={address}" for address in addresses or self.addresses.values()]
+        return self.start_worker_program(name, command, environment)
+
+    def start_worker_program(
+        self, name: str, command: Sequence[str], environment: Mapping[str, str] | None = None
+    ) -> Process:
+        """Starts a program whose worker has this name, and returns it once it has a session."""
         access = self.protection.environment(self.protection.worker_token) if self.protection else {}
         environment = {**access, **(environment or {}), DIRECTORY_VARIABLE: str(self.runs_directory)}
         worker = Process(name, command, self.directory / "logs" / f"{name}.log", environment)
