@@ -840,6 +840,131 @@ func (x *GetQueueOutlookResponse) GetIndex() uint64 {
 	return 0
 }
 
+type GetDemandRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The 1–64 queues that a pool of workers serves.
+	Queues        []string     `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
+	Read          *ReadOptions `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDemandRequest) Reset() {
+	*x = GetDemandRequest{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDemandRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDemandRequest) ProtoMessage() {}
+
+func (x *GetDemandRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDemandRequest.ProtoReflect.Descriptor instead.
+func (*GetDemandRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GetDemandRequest) GetQueues() []string {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *GetDemandRequest) GetRead() *ReadOptions {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+type GetDemandResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of handler slots that the queues could keep busy: `running` plus `leasable`.
+	Demand uint32 `protobuf:"varint,1,opt,name=demand,proto3" json:"demand,omitempty"`
+	// Executions that are leased or running.
+	Running uint32 `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	// An estimate of the ready executions and due jobs that wait only for a worker, counted up to 100,000. Work that a
+	// queue's pause, a limit or a concurrency key blocks does not count.
+	Leasable      uint32 `protobuf:"varint,3,opt,name=leasable,proto3" json:"leasable,omitempty"`
+	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDemandResponse) Reset() {
+	*x = GetDemandResponse{}
+	mi := &file_raftsched_v1_queue_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDemandResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDemandResponse) ProtoMessage() {}
+
+func (x *GetDemandResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_queue_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDemandResponse.ProtoReflect.Descriptor instead.
+func (*GetDemandResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *GetDemandResponse) GetDemand() uint32 {
+	if x != nil {
+		return x.Demand
+	}
+	return 0
+}
+
+func (x *GetDemandResponse) GetRunning() uint32 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *GetDemandResponse) GetLeasable() uint32 {
+	if x != nil {
+		return x.Leasable
+	}
+	return 0
+}
+
+func (x *GetDemandResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type PauseQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -853,7 +978,7 @@ type PauseQueueRequest struct {
 
 func (x *PauseQueueRequest) Reset() {
 	*x = PauseQueueRequest{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[12]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +990,7 @@ func (x *PauseQueueRequest) String() string {
 func (*PauseQueueRequest) ProtoMessage() {}
 
 func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[12]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +1003,7 @@ func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueRequest.ProtoReflect.Descriptor instead.
 func (*PauseQueueRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PauseQueueRequest) GetName() string {
@@ -912,7 +1037,7 @@ type PauseQueueResponse struct {
 
 func (x *PauseQueueResponse) Reset() {
 	*x = PauseQueueResponse{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[13]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +1049,7 @@ func (x *PauseQueueResponse) String() string {
 func (*PauseQueueResponse) ProtoMessage() {}
 
 func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[13]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +1062,7 @@ func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueResponse.ProtoReflect.Descriptor instead.
 func (*PauseQueueResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PauseQueueResponse) GetQueue() *QueueStatus {
@@ -965,7 +1090,7 @@ type ResumeQueueRequest struct {
 
 func (x *ResumeQueueRequest) Reset() {
 	*x = ResumeQueueRequest{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[14]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1102,7 @@ func (x *ResumeQueueRequest) String() string {
 func (*ResumeQueueRequest) ProtoMessage() {}
 
 func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[14]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1115,7 @@ func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueRequest.ProtoReflect.Descriptor instead.
 func (*ResumeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ResumeQueueRequest) GetName() string {
@@ -1017,7 +1142,7 @@ type ResumeQueueResponse struct {
 
 func (x *ResumeQueueResponse) Reset() {
 	*x = ResumeQueueResponse{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[15]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1154,7 @@ func (x *ResumeQueueResponse) String() string {
 func (*ResumeQueueResponse) ProtoMessage() {}
 
 func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[15]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1167,7 @@ func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueResponse.ProtoReflect.Descriptor instead.
 func (*ResumeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResumeQueueResponse) GetQueue() *QueueStatus {
@@ -1073,7 +1198,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[16]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1210,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[16]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1223,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListWorkersRequest) GetPageSize() uint32 {
@@ -1142,7 +1267,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_raftsched_v1_queue_proto_msgTypes[17]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1279,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_queue_proto_msgTypes[17]
+	mi := &file_raftsched_v1_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1292,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*Worker {
@@ -1267,7 +1392,15 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\tscheduled\x18\x02 \x01(\x04R\tscheduled\x12.\n" +
 	"\x13retrying_is_partial\x18\x03 \x01(\bR\x11retryingIsPartial\x120\n" +
 	"\x14scheduled_is_partial\x18\x04 \x01(\bR\x12scheduledIsPartial\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"n\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\"Y\n" +
+	"\x10GetDemandRequest\x12\x16\n" +
+	"\x06queues\x18\x01 \x03(\tR\x06queues\x12-\n" +
+	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"w\n" +
+	"\x11GetDemandResponse\x12\x16\n" +
+	"\x06demand\x18\x01 \x01(\rR\x06demand\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1a\n" +
+	"\bleasable\x18\x03 \x01(\rR\bleasable\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"n\n" +
 	"\x11PauseQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\"\n" +
@@ -1295,13 +1428,14 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\aworkers\x18\x01 \x03(\v2\x14.raftsched.v1.WorkerR\aworkers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05total\x18\x04 \x01(\rR\x05total2\xe3\x04\n" +
+	"\x05total\x18\x04 \x01(\rR\x05total2\xb1\x05\n" +
 	"\fQueueService\x12O\n" +
 	"\n" +
 	"ListQueues\x12\x1f.raftsched.v1.ListQueuesRequest\x1a .raftsched.v1.ListQueuesResponse\x12I\n" +
 	"\bGetQueue\x12\x1d.raftsched.v1.GetQueueRequest\x1a\x1e.raftsched.v1.GetQueueResponse\x12^\n" +
 	"\x0fGetQueueHistory\x12$.raftsched.v1.GetQueueHistoryRequest\x1a%.raftsched.v1.GetQueueHistoryResponse\x12^\n" +
-	"\x0fGetQueueOutlook\x12$.raftsched.v1.GetQueueOutlookRequest\x1a%.raftsched.v1.GetQueueOutlookResponse\x12O\n" +
+	"\x0fGetQueueOutlook\x12$.raftsched.v1.GetQueueOutlookRequest\x1a%.raftsched.v1.GetQueueOutlookResponse\x12L\n" +
+	"\tGetDemand\x12\x1e.raftsched.v1.GetDemandRequest\x1a\x1f.raftsched.v1.GetDemandResponse\x12O\n" +
 	"\n" +
 	"PauseQueue\x12\x1f.raftsched.v1.PauseQueueRequest\x1a .raftsched.v1.PauseQueueResponse\x12R\n" +
 	"\vResumeQueue\x12 .raftsched.v1.ResumeQueueRequest\x1a!.raftsched.v1.ResumeQueueResponse\x12R\n" +
@@ -1321,7 +1455,7 @@ func file_raftsched_v1_queue_proto_rawDescGZIP() []byte {
 	return file_raftsched_v1_queue_proto_rawDescData
 }
 
-var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_raftsched_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_raftsched_v1_queue_proto_goTypes = []any{
 	(*QueueStatus)(nil),             // 0: raftsched.v1.QueueStatus
 	(*QueueRates)(nil),              // 1: raftsched.v1.QueueRates
@@ -1335,58 +1469,63 @@ var file_raftsched_v1_queue_proto_goTypes = []any{
 	(*QueueHistoryStep)(nil),        // 9: raftsched.v1.QueueHistoryStep
 	(*GetQueueOutlookRequest)(nil),  // 10: raftsched.v1.GetQueueOutlookRequest
 	(*GetQueueOutlookResponse)(nil), // 11: raftsched.v1.GetQueueOutlookResponse
-	(*PauseQueueRequest)(nil),       // 12: raftsched.v1.PauseQueueRequest
-	(*PauseQueueResponse)(nil),      // 13: raftsched.v1.PauseQueueResponse
-	(*ResumeQueueRequest)(nil),      // 14: raftsched.v1.ResumeQueueRequest
-	(*ResumeQueueResponse)(nil),     // 15: raftsched.v1.ResumeQueueResponse
-	(*ListWorkersRequest)(nil),      // 16: raftsched.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),     // 17: raftsched.v1.ListWorkersResponse
-	(*durationpb.Duration)(nil),     // 18: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 19: google.protobuf.Timestamp
-	(*ReadOptions)(nil),             // 20: raftsched.v1.ReadOptions
-	(*Worker)(nil),                  // 21: raftsched.v1.Worker
+	(*GetDemandRequest)(nil),        // 12: raftsched.v1.GetDemandRequest
+	(*GetDemandResponse)(nil),       // 13: raftsched.v1.GetDemandResponse
+	(*PauseQueueRequest)(nil),       // 14: raftsched.v1.PauseQueueRequest
+	(*PauseQueueResponse)(nil),      // 15: raftsched.v1.PauseQueueResponse
+	(*ResumeQueueRequest)(nil),      // 16: raftsched.v1.ResumeQueueRequest
+	(*ResumeQueueResponse)(nil),     // 17: raftsched.v1.ResumeQueueResponse
+	(*ListWorkersRequest)(nil),      // 18: raftsched.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),     // 19: raftsched.v1.ListWorkersResponse
+	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
+	(*ReadOptions)(nil),             // 22: raftsched.v1.ReadOptions
+	(*Worker)(nil),                  // 23: raftsched.v1.Worker
 }
 var file_raftsched_v1_queue_proto_depIdxs = []int32{
-	18, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
+	20, // 0: raftsched.v1.QueueStatus.oldest_ready_age:type_name -> google.protobuf.Duration
 	1,  // 1: raftsched.v1.QueueStatus.rates:type_name -> raftsched.v1.QueueRates
 	2,  // 2: raftsched.v1.QueueStatus.pause:type_name -> raftsched.v1.QueuePause
-	19, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
-	20, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 3: raftsched.v1.QueuePause.pause_time:type_name -> google.protobuf.Timestamp
+	22, // 4: raftsched.v1.ListQueuesRequest.read:type_name -> raftsched.v1.ReadOptions
 	0,  // 5: raftsched.v1.ListQueuesResponse.queues:type_name -> raftsched.v1.QueueStatus
-	20, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
+	22, // 6: raftsched.v1.GetQueueRequest.read:type_name -> raftsched.v1.ReadOptions
 	0,  // 7: raftsched.v1.GetQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	20, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
+	22, // 8: raftsched.v1.GetQueueHistoryRequest.read:type_name -> raftsched.v1.ReadOptions
 	9,  // 9: raftsched.v1.GetQueueHistoryResponse.steps:type_name -> raftsched.v1.QueueHistoryStep
-	18, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
-	19, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
-	18, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
-	18, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
-	18, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
-	18, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
-	20, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
-	0,  // 17: raftsched.v1.PauseQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	0,  // 18: raftsched.v1.ResumeQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
-	20, // 19: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
-	21, // 20: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
-	3,  // 21: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
-	5,  // 22: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
-	7,  // 23: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
-	10, // 24: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
-	12, // 25: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
-	14, // 26: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
-	16, // 27: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
-	4,  // 28: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
-	6,  // 29: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
-	8,  // 30: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
-	11, // 31: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
-	13, // 32: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
-	15, // 33: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
-	17, // 34: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
-	28, // [28:35] is the sub-list for method output_type
-	21, // [21:28] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	20, // 10: raftsched.v1.GetQueueHistoryResponse.step_length:type_name -> google.protobuf.Duration
+	21, // 11: raftsched.v1.QueueHistoryStep.start_time:type_name -> google.protobuf.Timestamp
+	20, // 12: raftsched.v1.QueueHistoryStep.mean_wait:type_name -> google.protobuf.Duration
+	20, // 13: raftsched.v1.QueueHistoryStep.longest_wait:type_name -> google.protobuf.Duration
+	20, // 14: raftsched.v1.QueueHistoryStep.mean_duration:type_name -> google.protobuf.Duration
+	20, // 15: raftsched.v1.QueueHistoryStep.longest_duration:type_name -> google.protobuf.Duration
+	22, // 16: raftsched.v1.GetQueueOutlookRequest.read:type_name -> raftsched.v1.ReadOptions
+	22, // 17: raftsched.v1.GetDemandRequest.read:type_name -> raftsched.v1.ReadOptions
+	0,  // 18: raftsched.v1.PauseQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
+	0,  // 19: raftsched.v1.ResumeQueueResponse.queue:type_name -> raftsched.v1.QueueStatus
+	22, // 20: raftsched.v1.ListWorkersRequest.read:type_name -> raftsched.v1.ReadOptions
+	23, // 21: raftsched.v1.ListWorkersResponse.workers:type_name -> raftsched.v1.Worker
+	3,  // 22: raftsched.v1.QueueService.ListQueues:input_type -> raftsched.v1.ListQueuesRequest
+	5,  // 23: raftsched.v1.QueueService.GetQueue:input_type -> raftsched.v1.GetQueueRequest
+	7,  // 24: raftsched.v1.QueueService.GetQueueHistory:input_type -> raftsched.v1.GetQueueHistoryRequest
+	10, // 25: raftsched.v1.QueueService.GetQueueOutlook:input_type -> raftsched.v1.GetQueueOutlookRequest
+	12, // 26: raftsched.v1.QueueService.GetDemand:input_type -> raftsched.v1.GetDemandRequest
+	14, // 27: raftsched.v1.QueueService.PauseQueue:input_type -> raftsched.v1.PauseQueueRequest
+	16, // 28: raftsched.v1.QueueService.ResumeQueue:input_type -> raftsched.v1.ResumeQueueRequest
+	18, // 29: raftsched.v1.QueueService.ListWorkers:input_type -> raftsched.v1.ListWorkersRequest
+	4,  // 30: raftsched.v1.QueueService.ListQueues:output_type -> raftsched.v1.ListQueuesResponse
+	6,  // 31: raftsched.v1.QueueService.GetQueue:output_type -> raftsched.v1.GetQueueResponse
+	8,  // 32: raftsched.v1.QueueService.GetQueueHistory:output_type -> raftsched.v1.GetQueueHistoryResponse
+	11, // 33: raftsched.v1.QueueService.GetQueueOutlook:output_type -> raftsched.v1.GetQueueOutlookResponse
+	13, // 34: raftsched.v1.QueueService.GetDemand:output_type -> raftsched.v1.GetDemandResponse
+	15, // 35: raftsched.v1.QueueService.PauseQueue:output_type -> raftsched.v1.PauseQueueResponse
+	17, // 36: raftsched.v1.QueueService.ResumeQueue:output_type -> raftsched.v1.ResumeQueueResponse
+	19, // 37: raftsched.v1.QueueService.ListWorkers:output_type -> raftsched.v1.ListWorkersResponse
+	30, // [30:38] is the sub-list for method output_type
+	22, // [22:30] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_queue_proto_init() }
@@ -1396,15 +1535,15 @@ func file_raftsched_v1_queue_proto_init() {
 	}
 	file_raftsched_v1_cluster_proto_init()
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_queue_proto_msgTypes[12].OneofWrappers = []any{}
 	file_raftsched_v1_queue_proto_msgTypes[14].OneofWrappers = []any{}
+	file_raftsched_v1_queue_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_queue_proto_rawDesc), len(file_raftsched_v1_queue_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

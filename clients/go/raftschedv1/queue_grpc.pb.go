@@ -23,6 +23,7 @@ const (
 	QueueService_GetQueue_FullMethodName        = "/raftsched.v1.QueueService/GetQueue"
 	QueueService_GetQueueHistory_FullMethodName = "/raftsched.v1.QueueService/GetQueueHistory"
 	QueueService_GetQueueOutlook_FullMethodName = "/raftsched.v1.QueueService/GetQueueOutlook"
+	QueueService_GetDemand_FullMethodName       = "/raftsched.v1.QueueService/GetDemand"
 	QueueService_PauseQueue_FullMethodName      = "/raftsched.v1.QueueService/PauseQueue"
 	QueueService_ResumeQueue_FullMethodName     = "/raftsched.v1.QueueService/ResumeQueue"
 	QueueService_ListWorkers_FullMethodName     = "/raftsched.v1.QueueService/ListWorkers"
@@ -44,6 +45,9 @@ type QueueServiceClient interface {
 	GetQueueHistory(ctx context.Context, in *GetQueueHistoryRequest, opts ...grpc.CallOption) (*GetQueueHistoryResponse, error)
 	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
 	GetQueueOutlook(ctx context.Context, in *GetQueueOutlookRequest, opts ...grpc.CallOption) (*GetQueueOutlookResponse, error)
+	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+	// as empty. Since 0.4.0.
+	GetDemand(ctx context.Context, in *GetDemandRequest, opts ...grpc.CallOption) (*GetDemandResponse, error)
 	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
 	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
 	PauseQueue(ctx context.Context, in *PauseQueueRequest, opts ...grpc.CallOption) (*PauseQueueResponse, error)
@@ -101,6 +105,16 @@ func (c *queueServiceClient) GetQueueOutlook(ctx context.Context, in *GetQueueOu
 	return out, nil
 }
 
+func (c *queueServiceClient) GetDemand(ctx context.Context, in *GetDemandRequest, opts ...grpc.CallOption) (*GetDemandResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetDemandResponse)
+	err := c.cc.Invoke(ctx, QueueService_GetDemand_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *queueServiceClient) PauseQueue(ctx context.Context, in *PauseQueueRequest, opts ...grpc.CallOption) (*PauseQueueResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PauseQueueResponse)
@@ -147,6 +161,9 @@ type QueueServiceServer interface {
 	GetQueueHistory(context.Context, *GetQueueHistoryRequest) (*GetQueueHistoryResponse, error)
 	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
 	GetQueueOutlook(context.Context, *GetQueueOutlookRequest) (*GetQueueOutlookResponse, error)
+	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+	// as empty. Since 0.4.0.
+	GetDemand(context.Context, *GetDemandRequest) (*GetDemandResponse, error)
 	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
 	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
 	PauseQueue(context.Context, *PauseQueueRequest) (*PauseQueueResponse, error)
@@ -175,6 +192,9 @@ func (UnimplementedQueueServiceServer) GetQueueHistory(context.Context, *GetQueu
 }
 func (UnimplementedQueueServiceServer) GetQueueOutlook(context.Context, *GetQueueOutlookRequest) (*GetQueueOutlookResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetQueueOutlook not implemented")
+}
+func (UnimplementedQueueServiceServer) GetDemand(context.Context, *GetDemandRequest) (*GetDemandResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDemand not implemented")
 }
 func (UnimplementedQueueServiceServer) PauseQueue(context.Context, *PauseQueueRequest) (*PauseQueueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PauseQueue not implemented")
@@ -278,6 +298,24 @@ func _QueueService_GetQueueOutlook_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _QueueService_GetDemand_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDemandRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).GetDemand(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_GetDemand_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).GetDemand(ctx, req.(*GetDemandRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _QueueService_PauseQueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PauseQueueRequest)
 	if err := dec(in); err != nil {
@@ -354,6 +392,10 @@ var QueueService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetQueueOutlook",
 			Handler:    _QueueService_GetQueueOutlook_Handler,
+		},
+		{
+			MethodName: "GetDemand",
+			Handler:    _QueueService_GetDemand_Handler,
 		},
 		{
 			MethodName: "PauseQueue",

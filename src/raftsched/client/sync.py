@@ -170,6 +170,7 @@ class SyncClient:
     queues = _iterating(Client.queues)
     get_queue = _blocking(Client.get_queue)
     queue_history = _blocking(Client.queue_history)
+    demand = _blocking(Client.demand)
     queue_outlook = _blocking(Client.queue_outlook)
     pause_queue = _blocking(Client.pause_queue)
     resume_queue = _blocking(Client.resume_queue)

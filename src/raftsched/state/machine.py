@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import struct
 from collections import ChainMap
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
@@ -315,6 +316,11 @@ class Machine:
     def ready_lanes(self, queue: str) -> Mapping[str, Collection[bytes]]:
         """Returns a queue's non-empty lanes by handler name. Other threads must copy a set before they iterate it."""
         return self._context.ready.lanes_by_handler(queue)
+
+    def lane_counts(self, queues: Collection[str]) -> Iterator[tuple[bytes, int]]:
+        """Returns a snapshot of the queues' ready executions, suspects included, as (lane, count). Thread-safe."""
+        ready_queues = self._context.ready, *self._context.suspects.ready_queues()
+        return chain(*[ready.lane_counts(queues) for ready in ready_queues])
 
     def ready_in(self, lane: bytes) -> int:
         """Returns the number of ready executions in a lane."""

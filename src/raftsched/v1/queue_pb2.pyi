@@ -147,6 +147,26 @@ class GetQueueOutlookResponse(_message.Message):
     index: int
     def __init__(self, retrying: _Optional[int] = ..., scheduled: _Optional[int] = ..., retrying_is_partial: bool = ..., scheduled_is_partial: bool = ..., index: _Optional[int] = ...) -> None: ...
 
+class GetDemandRequest(_message.Message):
+    __slots__ = ("queues", "read")
+    QUEUES_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    queues: _containers.RepeatedScalarFieldContainer[str]
+    read: _job_pb2.ReadOptions
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetDemandResponse(_message.Message):
+    __slots__ = ("demand", "running", "leasable", "index")
+    DEMAND_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
+    LEASABLE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    demand: int
+    running: int
+    leasable: int
+    index: int
+    def __init__(self, demand: _Optional[int] = ..., running: _Optional[int] = ..., leasable: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
+
 class PauseQueueRequest(_message.Message):
     __slots__ = ("name", "note", "request_id")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -56,6 +56,11 @@ class QueueServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.FromString,
                 _registered_method=True)
+        self.GetDemand = channel.unary_unary(
+                '/raftsched.v1.QueueService/GetDemand',
+                request_serializer=raftsched_dot_v1_dot_queue__pb2.GetDemandRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_queue__pb2.GetDemandResponse.FromString,
+                _registered_method=True)
         self.PauseQueue = channel.unary_unary(
                 '/raftsched.v1.QueueService/PauseQueue',
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.PauseQueueRequest.SerializeToString,
@@ -107,6 +112,14 @@ class QueueServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetDemand(self, request, context):
+        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+        as empty. Since 0.4.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def PauseQueue(self, request, context):
         """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
         replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
@@ -151,6 +164,11 @@ def add_QueueServiceServicer_to_server(servicer, server):
                     servicer.GetQueueOutlook,
                     request_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.SerializeToString,
+            ),
+            'GetDemand': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetDemand,
+                    request_deserializer=raftsched_dot_v1_dot_queue__pb2.GetDemandRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_queue__pb2.GetDemandResponse.SerializeToString,
             ),
             'PauseQueue': grpc.unary_unary_rpc_method_handler(
                     servicer.PauseQueue,
@@ -278,6 +296,33 @@ class QueueService(object):
             '/raftsched.v1.QueueService/GetQueueOutlook',
             raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.SerializeToString,
             raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetDemand(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.QueueService/GetDemand',
+            raftsched_dot_v1_dot_queue__pb2.GetDemandRequest.SerializeToString,
+            raftsched_dot_v1_dot_queue__pb2.GetDemandResponse.FromString,
             options,
             channel_credentials,
             insecure,

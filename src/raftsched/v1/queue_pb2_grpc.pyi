@@ -45,6 +45,10 @@ class QueueServiceStub:
     """
     GetQueueOutlook: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]
     """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+    GetDemand: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetDemandRequest, _queue_pb2.GetDemandResponse]
+    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+    as empty. Since 0.4.0.
+    """
     PauseQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]
     """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
     replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
@@ -71,6 +75,10 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """
     GetQueueOutlook: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]  # type: ignore[assignment]
     """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+    GetDemand: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetDemandRequest, _queue_pb2.GetDemandResponse]  # type: ignore[assignment]
+    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+    as empty. Since 0.4.0.
+    """
     PauseQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]  # type: ignore[assignment]
     """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
     replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
@@ -118,6 +126,16 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueOutlookResponse, _abc.Awaitable[_queue_pb2.GetQueueOutlookResponse]]:
         """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+
+    @_abc_1.abstractmethod
+    def GetDemand(
+        self,
+        request: _queue_pb2.GetDemandRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queue_pb2.GetDemandResponse, _abc.Awaitable[_queue_pb2.GetDemandResponse]]:
+        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
+        as empty. Since 0.4.0.
+        """
 
     @_abc_1.abstractmethod
     def PauseQueue(

@@ -56,6 +56,7 @@ ROUTES = (
     Route("GET", "/api/queues/{name}/outlook", "Queue.GetQueueOutlook"),
     Route("POST", "/api/queues/{name}:pause", "Queue.PauseQueue"),
     Route("POST", "/api/queues/{name}:resume", "Queue.ResumeQueue"),
+    Route("GET", "/api/demand", "Queue.GetDemand"),
     Route("GET", "/api/workers", "Queue.ListWorkers"),
     Route("GET", "/api/workflows", "Workflow.ListWorkflows"),
     Route("POST", "/api/workflows", "Workflow.CreateWorkflow", creates="/api/workflows/{workflow_id}"),

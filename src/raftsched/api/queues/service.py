@@ -6,7 +6,7 @@ A queue is not created explicitly. It is a name that routes jobs to the workers 
 import asyncio
 from collections.abc import Callable, Sequence
 from heapq import nsmallest
-from itertools import starmap
+from itertools import chain, starmap
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -18,16 +18,17 @@ from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import QueueNotFound
-from raftsched.state.queries.backlogs import queue_figures
+from raftsched.model.errors import InvalidField, QueueNotFound
+from raftsched.state.queries.backlogs import queue_figures, unfired_lanes
 from raftsched.state.queries.cluster import get_worker
+from raftsched.state.queries.demand import count_leasable
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queues import count_retrying, count_scheduled, list_queues, queue_history
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store.environment import View
 from raftsched.store.queues.history_rows import STEP_MS, Figures
-from raftsched.v1 import queue_pb2, queue_pb2_grpc
+from raftsched.v1 import job_pb2, queue_pb2, queue_pb2_grpc
 
 
 class QueueService(queue_pb2_grpc.QueueServiceServicer):
@@ -106,6 +107,27 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
             )
 
         return await self._gate.read(read_view, request.read, context)
+
+    async def GetDemand(self, request: queue_pb2.GetDemandRequest, context: RpcContext) -> queue_pb2.GetDemandResponse:
+        if not 1 <= len(request.queues) <= limits.SESSION_QUEUES_MAX:
+            raise InvalidField(f"must name 1–{limits.SESSION_QUEUES_MAX} queues", field="queues")
+        for name in request.queues:
+            check_queue(name, "queues")
+        await self._gate.wait_readable(request.read, context)
+        machine, now_ms = self._core.machine, self._now_ms()
+        stats = [machine.queues.stats(name, now_ms) for name in set(request.queues)]
+        unpaused = {queue.name for queue in stats if queue.pause is None}
+        running, ready = sum(queue.running for queue in stats), machine.lane_counts(unpaused)
+
+        def read_view(view: View) -> queue_pb2.GetDemandResponse:
+            waiting = chain(ready, unfired_lanes(view, unpaused, now_ms))
+            leasable = count_leasable(waiting, machine.queues.limits, now_ms)
+            return queue_pb2.GetDemandResponse(
+                demand=running + leasable, running=running, leasable=leasable, index=view.state().applied_index
+            )
+
+        # The store commits later than the counts above change. An older view would count fired jobs again as unfired.
+        return await self._gate.read(read_view, job_pb2.ReadOptions(min_index=machine.applied_index), context)
 
     async def PauseQueue(
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext

@@ -42,6 +42,11 @@ class QueueCalls(ClientPart):
         request = build(queue_pb2.GetQueueOutlookRequest, name=name, read=self._read(linearizable))
         return outlook_value(await self._call(lambda stubs: stubs.queues.GetQueueOutlook, request))
 
+    async def demand(self, *queues: str, linearizable: bool = False) -> int:
+        """Returns how many handler slots the queues could keep busy now. Paused and throttled work does not count."""
+        request = build(queue_pb2.GetDemandRequest, queues=queues, read=self._read(linearizable))
+        return (await self._call(lambda stubs: stubs.queues.GetDemand, request)).demand
+
     async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:
         """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Raises QueueNotFound."""
         request = build(queue_pb2.PauseQueueRequest, name=name, note=note, request_id=convert.request_id(request_id))

@@ -6,11 +6,11 @@ expensive count for a while.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from raftsched.state.queries.cluster import oldest_due_ms
-from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.jobs import get_profile, lane_of
 from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -85,6 +85,13 @@ def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False
     return QueueFigures(live, backlogs, now_ms)
 
 
+def unfired_lanes(view: View, queues: Collection[str], now_ms: int) -> Iterator[tuple[bytes, int]]:
+    """Yields estimates of the queues' due jobs that have not fired, as pairs of a lane and a count."""
+    for profile, jobs in _UnfiredEstimate(view, now_ms).by_profile.items():
+        if get_profile(view, profile).queue in queues:
+            yield lane_of(view, profile), round(jobs)
+
+
 def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
     """Returns the due rows and the number of shards read. Stops after the shard in which MAX_ROWS is reached."""
     found: list[tuple[bytes, bytes]] = []
@@ -103,6 +110,8 @@ class _UnfiredEstimate:
     def __init__(self, view: View, now_ms: int) -> None:
         self._view = view
         self.unfired: dict[str, float] = {}
+        # The same jobs as `unfired`, by the key of their profile.
+        self.by_profile: dict[bytes, float] = {}
         self.since_ms: dict[str, int] = {}
         found, shards = due_rows(view, now_ms)
         self.work = len(found) // 2
@@ -133,4 +142,5 @@ class _UnfiredEstimate:
             self.work += _ROW_WORK
             name = get_profile(view, profile).queue
             self.unfired[name] = self.unfired.get(name, 0) + count * weight
+            self.by_profile[profile] = self.by_profile.get(profile, 0) + count * weight
             self.since_ms[name] = min(since_ms[profile], self.since_ms.get(name, keys.MAX_MS))

@@ -11,6 +11,7 @@ from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
@@ -132,6 +133,11 @@ def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
+
+
+def lane_of(view: View, profile: bytes) -> bytes:
+    """Returns the lane of the profile with this key, without a split by namespace."""
+    return decode_profile(keys.unpack_small_id(profile), _profile_row(view, profile)).lane
 
 
 def jitter_of(job: int, profile: command_pb2.Profile) -> int:

@@ -343,6 +343,12 @@ class ReadyLanes:
         """Returns the number of ready executions in a lane."""
         return self._lanes.counts.get(lane, 0)
 
+    def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
+        """Returns the queues' non-empty lanes with their counts, as they are at this call. Thread-safe."""
+        prefixes = tuple(filter(None, map(self._queues.get, queues)))
+        counts = self._lanes.counts.copy() if prefixes else {}
+        return (pair for pair in counts.items() if pair[0].startswith(prefixes))
+
     def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
         return map(self._lanes.counts.get, lanes, repeat(0))
 

@@ -85,6 +85,10 @@ class Suspects:
                 counts[queue] = counts.get(queue, 0) + count
         return counts
 
+    def ready_queues(self) -> list[ReadyLanes]:
+        """Returns the ready queue of each suspicion. Thread-safe."""
+        return list(self._ready.values())
+
     def wanted_by(self, queue: str, handlers: HandlerSet) -> int:
         """Returns how many suspects a worker group may ask for.
 

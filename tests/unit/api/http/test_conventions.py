@@ -208,3 +208,10 @@ async def test_a_node_that_lags_or_hangs_is_not_ready_and_one_that_hangs_refuses
 
 def test_every_code_has_a_status() -> None:
     assert set(STATUS_OF_CODE) == set(Code)
+
+
+async def test_the_demand_is_a_number_even_for_unknown_queues(http: Http) -> None:
+    """Autoscalers treat a missing field or a 404 as an error."""
+    assert (await http.ok("GET /api/demand?queues=mail&queues=default"))["demand"] == 0
+    await http.ok("POST /api/jobs", AT_ONCE)
+    assert (await http.ok("GET /api/demand?queues=mail&queues=default"))["demand"] == 1
