@@ -14,7 +14,7 @@ from django.utils import timezone
 from raftsched.client.context import Context
 from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import report_of
-from raftsched.client.messages.results import encode_result
+from raftsched.client.messages.results import JsonResult, encode_result
 from raftsched.client.outcomes import PermanentError
 from raftsched.django.application import app
 from raftsched.django.connections import snooze_for_outage
@@ -131,7 +131,7 @@ def _as_json(returned: object) -> tuple[Any, bytes]:
         text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     except (TypeError, ValueError) as error:
         raise PermanentError(f"the task returned a value that is not JSON: {error}") from error
-    return value, encode_result(text, "the task returned")
+    return value, encode_result(JsonResult(text.encode()), "the task returned")
 
 
 def _is_last_failure(context: Context, task: Task[..., Any], error: BaseException) -> bool:

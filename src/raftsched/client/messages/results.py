@@ -1,9 +1,14 @@
-"""Encodes a handler's return value as the result bytes that the cluster stores."""
+"""Converts between a handler's return value and the result that the cluster stores: bytes with an encoding."""
 
+import base64
 import inspect
 import json
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar
 
+from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.v1 import execution_pb2
 
 MAX_RESULT_BYTES = 64 * 1024
 
@@ -13,23 +18,76 @@ _PLAIN_VALUES = (dict, list, int, float, bool)
 _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
+class EncodedResult(bytes):
+    """The bytes of a result, which also tell their encoding. Plain `bytes` stand for an unspecified encoding.
+
+    Each encoding has a subclass, so an instance needs no attributes, and keeps its encoding when it is pickled.
+    Public calls return plain `bytes` instead, because some libraries refuse a subclass.
+    """
+
+    __slots__ = ()
+    encoding: ClassVar[execution_pb2.ResultEncoding]
+
+
+class _NoValue(EncodedResult):
+    __slots__ = ()
+    encoding = execution_pb2.RESULT_ENCODING_UNSPECIFIED
+
+
+class BytesResult(EncodedResult):
+    __slots__ = ()
+    encoding = execution_pb2.RESULT_ENCODING_BYTES
+
+
+class TextResult(EncodedResult):
+    __slots__ = ()
+    encoding = execution_pb2.RESULT_ENCODING_TEXT
+
+
+class JsonResult(EncodedResult):
+    __slots__ = ()
+    encoding = execution_pb2.RESULT_ENCODING_JSON
+
+
+class JsonBytesResult(EncodedResult):
+    __slots__ = ()
+    encoding = execution_pb2.RESULT_ENCODING_JSON_BYTES
+
+
+# A result of one of these types is a value even if it is empty, as the empty string is.
+VALUE_TYPES: frozenset[type[EncodedResult]] = frozenset({BytesResult, TextResult, JsonResult, JsonBytesResult})
+_NO_VALUE = _NoValue()
+_CLASSES: dict[int, type[bytes]] = {one.encoding: one for one in VALUE_TYPES}
+
+
+def with_encoding(result: bytes, encoding: int) -> bytes:
+    """Attaches an encoding to a result. An encoding of a later release counts as unspecified."""
+    return _CLASSES.get(encoding, bytes)(result)
+
+
+def encodings_of(results: Sequence[bytes]) -> list[execution_pb2.ResultEncoding]:
+    return [getattr(result, "encoding", _NoValue.encoding) for result in results]
+
+
 def encode_result(result: object, what: str = "the handler returned") -> bytes:
     """Encodes a result: bytes unchanged, a str as UTF-8, None as empty, and anything else as JSON.
+
+    Returns an EncodedResult. A result that is already encoded keeps its encoding.
 
     Raises a permanent PlainFailure, whose message starts with `what`, if the result is too large or cannot be encoded.
     It also does so for a coroutine or generator, which means that the handler's body never ran.
     """
     if result is None:
-        return b""
+        return _NO_VALUE
     if isinstance(result, _BYTES):
-        encoded = bytes(result)
+        encoded = result if isinstance(result, EncodedResult) else BytesResult(result)
     elif isinstance(result, str):
-        encoded = result.encode(errors="replace")
+        encoded = TextResult(result.encode(errors="replace"))
     else:
         if type(result) not in _PLAIN_VALUES:
             reject_unevaluated(result, what)
         try:
-            encoded = _to_json(result).encode(errors="replace")
+            encoded = JsonResult(_to_json(result).encode(errors="replace"))
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
                 f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",
@@ -42,6 +100,46 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
             permanent=True,
         )
     return encoded
+
+
+def decoder_of(kind: type) -> Callable[[bytes], Any]:
+    """Returns the function that reads a result as `str`, `bytes` or `object`. Both raise InvalidField."""
+    if kind not in (str, bytes, object):
+        raise InvalidField(f"must be str, bytes or object, not {kind!r}", field="kind")
+
+    def decode(result: bytes) -> Any:
+        try:
+            return _as_text(result) if kind is str else _as_bytes(result) if kind is bytes else _as_returned(result)
+        except ValueError as error:
+            raise InvalidField(f"cannot be read as {kind.__name__}: {error}", field="result") from None
+
+    return decode
+
+
+def _as_text(result: bytes) -> str:
+    is_quoted = isinstance(result, JsonResult | JsonBytesResult) and result.lstrip().startswith(b'"')
+    return str(json.loads(result)) if is_quoted else result.decode()
+
+
+def _as_bytes(result: bytes) -> bytes:
+    # This decoder accepts both alphabets, and ignores surplus padding.
+    return base64.urlsafe_b64decode(_as_text(result) + "==") if isinstance(result, JsonBytesResult) else bytes(result)
+
+
+def _as_returned(result: bytes) -> Any:
+    """Decodes a result by its encoding. Without one, it is the first that fits of None, JSON, text and bytes."""
+    if isinstance(result, BytesResult | JsonBytesResult):
+        return _as_bytes(result)
+    if isinstance(result, TextResult):
+        return result.decode()
+    if isinstance(result, JsonResult):
+        return json.loads(result)
+    try:
+        return json.loads(result.decode() or "null")
+    except UnicodeDecodeError:
+        return bytes(result)
+    except json.JSONDecodeError:
+        return result.decode()
 
 
 def reject_unevaluated(result: object, what: str) -> None:

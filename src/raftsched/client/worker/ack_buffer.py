@@ -18,6 +18,7 @@ from itertools import islice
 from typing import Protocol
 
 from raftsched.client.messages.failure_reports import Report
+from raftsched.client.messages.results import VALUE_TYPES, encodings_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import LeasedBlock
 from raftsched.v1 import worker_pb2
@@ -233,7 +234,7 @@ class AckBuffer:
         block.done_ids.append(execution_id)
         block.done_started_ms.append(started_ms)
         block.done_ended_ms.append(ended_ms)
-        if result or block.done_results:
+        if result or block.done_results or type(result) in VALUE_TYPES:
             self._add_result(block, result)
         self.pending += 1
         if self.pending >= _FLUSH_AT or self._result_bytes >= _FLUSH_AT_BYTES:
@@ -411,6 +412,7 @@ class AckBuffer:
                 started_ms=block.done_started_ms,
                 ended_ms=block.done_ended_ms,
                 results=block.done_results,
+                result_encodings=encodings_of(block.done_results),
             )
             block.done_ids, block.done_started_ms, block.done_ended_ms, block.done_results = [], [], [], []
             blocks.append((block, count))
