@@ -29,7 +29,7 @@ type ackBuffer struct {
 type report struct {
 	lease    *lease
 	ended    time.Time
-	result   []byte
+	result   encoded
 	failure  *pb.Failure
 	progress *pb.ProgressReport
 }
@@ -41,6 +41,19 @@ type sentReports struct {
 
 func (s *session) allConfirmed() bool {
 	return len(s.unsent) == 0 && !slices.ContainsFunc(s.streams, func(st *stream) bool { return len(st.unconfirmed) > 0 })
+}
+
+// logUnconfirmed is called when a session ends, and its reports are given up.
+func (s *session) logUnconfirmed() {
+	count := 0
+	for _, l := range s.byID {
+		if l.ended {
+			count++
+		}
+	}
+	if count > 0 {
+		s.Logger.Warn("outcomes were dropped, because no node has confirmed them; their executions may run again", "count", count)
+	}
 }
 
 func (s *session) sendReports() {
@@ -65,7 +78,7 @@ func (s *session) takeReports() (taken []*report) {
 		if (r.failure != nil) != failures || bytes >= reportBytes || len(taken) == maxReports {
 			return false
 		}
-		bytes += len(r.result) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
+		bytes += len(r.result.bytes) + len(r.failure.GetError()) + len(r.progress.GetValue()) + len(r.progress.GetMessage())
 		taken = append(taken, r)
 		return true
 	})
@@ -90,7 +103,8 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 				completed = append(completed, byToken[l.Token])
 			}
 			c := byToken[l.Token]
-			c.ExecutionIds, c.Results = append(c.ExecutionIds, l.ID), append(c.Results, r.result)
+			c.ExecutionIds, c.Results = append(c.ExecutionIds, l.ID), append(c.Results, r.result.bytes)
+			c.ResultEncodings = append(c.ResultEncodings, r.result.encoding)
 			c.StartedMs, c.EndedMs = append(c.StartedMs, l.began.UnixMilli()), append(c.EndedMs, r.ended.UnixMilli())
 		}
 	}
@@ -100,6 +114,9 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 	for _, c := range completed {
 		if !slices.ContainsFunc(c.Results, func(result []byte) bool { return len(result) > 0 }) {
 			c.Results = nil
+		}
+		if slices.Max(c.ResultEncodings) == unspecified {
+			c.ResultEncodings = nil
 		}
 	}
 	return &pb.WorkerMessage{Message: &pb.WorkerMessage_Ack{Ack: &pb.Ack{Sequence: sequence, Leases: completed, Notes: notes}}}
@@ -111,6 +128,9 @@ func (s *session) onConfirm(st *stream, confirm *pb.Confirm) {
 	if confirm.Retry {
 		s.unsent, s.pausedUntil = slices.Concat(reports, s.unsent), uptime()+retryPause
 		return
+	}
+	if stale := confirm.StaleExecutionIds; len(stale) > 0 {
+		s.Logger.Warn("outcomes were dropped, because their leases had ended", "count", len(stale), "execution", stale[0])
 	}
 	for _, r := range reports {
 		if !r.ended.IsZero() {

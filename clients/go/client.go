@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	mathrand "math/rand/v2"
 	"slices"
 	"strconv"
@@ -43,6 +44,8 @@ const (
 type Client struct {
 	config Config
 	nodes  []*node
+	// harness, if set, responds to the calls in place of nodes.
+	harness *Harness
 
 	mu     sync.Mutex
 	cursor int
@@ -50,24 +53,21 @@ type Client struct {
 	index uint64
 }
 
-type node struct {
-	channel    *grpc.ClientConn
-	avoidUntil time.Time
-}
-
 // NewClient validates the configuration and returns a client, which connects at its first call.
-func NewClient(config Config) (*Client, error) {
-	config, err := config.complete()
+func NewClient(config Config) (*Client, error) { return newClient(config, slog.Default()) }
+
+func newClient(config Config, logger *slog.Logger) (*Client, error) {
+	config, err := config.complete(logger)
 	if err != nil {
 		return nil, err
 	}
 	client := &Client{config: config, cursor: mathrand.N(len(config.Nodes))}
 	for _, address := range config.Nodes {
-		channel, err := config.dial(address)
+		node, err := newNode(config, address)
 		if err != nil {
 			return nil, errors.Join(err, client.Close())
 		}
-		client.nodes = append(client.nodes, &node{channel: channel})
+		client.nodes = append(client.nodes, node)
 	}
 	return client, nil
 }
@@ -76,13 +76,16 @@ func NewClient(config Config) (*Client, error) {
 func (c *Client) Close() error {
 	var errs []error
 	for _, node := range c.nodes {
-		errs = append(errs, node.channel.Close())
+		errs = append(errs, node.close())
 	}
 	return errors.Join(errs...)
 }
 
 // Invoke makes a unary call for a generated stub.
 func (c *Client) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	if c.harness != nil {
+		return c.harness.respond(method, request, response)
+	}
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
@@ -98,17 +101,19 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 	for attempt := 1; ; attempt++ {
 		node := c.pick()
 		var reached peer.Peer
-		token := c.config.tokens.get()
+		token, began := c.config.tokens.get(), time.Now()
 		attemptCtx, cancel := context.WithTimeout(c.config.withIdentity(ctx), timeout)
-		err := node.channel.Invoke(attemptCtx, method, message, response, append(slices.Clip(options), grpc.Peer(&reached))...)
+		channel, release := node.acquire()
+		err := channel.Invoke(attemptCtx, method, message, response, append(slices.Clip(options), grpc.Peer(&reached))...)
 		cancel()
+		release()
 		if err == nil {
 			if indexed, ok := response.(interface{ GetIndex() uint64 }); ok {
 				c.observeIndex(indexed.GetIndex())
 			}
 			return nil
 		}
-		failure := fromRPC(err)
+		failure := fromRPC(err, c.config.tokens)
 		failure.RequestID = requestID
 		if index, err := strconv.ParseUint(failure.Metadata["index"], 10, 64); err == nil {
 			c.observeIndex(index)
@@ -130,6 +135,12 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 			bestError = failure
 		}
 		if failure.Code == codes.DeadlineExceeded {
+			// A connection that is still being set up when the caller's own deadline ends is not suspect.
+			if failure.fromNetwork() && (reached.Addr != nil || time.Since(began) >= timeout) {
+				if err := node.replace(channel); err != nil {
+					return err
+				}
+			}
 			timeout *= 2
 			c.avoid(node, avoidAfterTimeout)
 		} else {
@@ -154,15 +165,21 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 // NewStream opens a stream for a generated stub, on the first node that is reachable. A stream that breaks is not
 // reopened, and returns plain gRPC errors.
 func (c *Client) NewStream(ctx context.Context, kind *grpc.StreamDesc, method string, options ...grpc.CallOption) (stream grpc.ClientStream, err error) {
+	if c.harness != nil {
+		return nil, needsCluster(method)
+	}
 	ctx = c.config.withIdentity(ctx)
 	for range c.nodes {
 		node := c.pick()
-		if stream, err = node.channel.NewStream(ctx, kind, method, options...); err == nil {
+		channel, release := node.acquire()
+		onFinish := grpc.OnFinish(func(error) { release() })
+		if stream, err = channel.NewStream(ctx, kind, method, append(slices.Clip(options), onFinish)...); err == nil {
 			return stream, nil
 		}
+		release()
 		c.avoid(node, avoidAfterTimeout)
 	}
-	return nil, fromRPC(err)
+	return nil, fromRPC(err, c.config.tokens)
 }
 
 // prepare fills in the request id and the read options, where the request has such fields. It returns the id.

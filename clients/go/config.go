@@ -10,6 +10,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
@@ -52,7 +53,7 @@ type Config struct {
 }
 
 // complete fills in the defaults, and checks the result.
-func (c Config) complete() (Config, error) {
+func (c Config) complete(logger *slog.Logger) (Config, error) {
 	field := "Nodes"
 	if len(c.Nodes) == 0 {
 		field = "RAFTSCHED_NODES"
@@ -73,7 +74,7 @@ func (c Config) complete() (Config, error) {
 	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
 	c.Caller = cmp.Or(c.Caller, os.Getenv("RAFTSCHED_CALLER"), userName()+"@"+hostName())
 	var err error
-	c.tokens, err = newTokenSource(c.Token)
+	c.tokens, err = newTokenSource(c.Token, logger)
 	if err == nil {
 		c.security, err = newSecurity(c.TLS)
 	}

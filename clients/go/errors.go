@@ -81,9 +81,9 @@ func invalid(field, format string, values ...any) *Error {
 	return &Error{Code: codes.InvalidArgument, Reason: ErrInvalidField, Field: field, Message: message}
 }
 
-func fromRPC(err error) *Error {
+func fromRPC(err error, tokens *tokenSource) *Error {
 	response := status.Convert(err)
-	typed := &Error{Code: response.Code(), Reason: reasonOf(response.Code()), Message: response.Message()}
+	typed := &Error{Code: response.Code(), Reason: reasonOf(response.Code()), Message: tokens.mask(response.Message())}
 	for _, detail := range response.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:

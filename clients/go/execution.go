@@ -40,9 +40,18 @@ type Execution struct {
 	LastProgress json.RawMessage
 
 	client   *Client
+	draining <-chan struct{}
 	progress atomic.Pointer[pb.ProgressReport]
 	reports  atomic.Uint64
 }
+
+// Client returns the worker's client, for example to create further jobs. It has the worker's token, whose role must
+// allow the calls. Do not close it.
+func (e *Execution) Client() *Client { return e.client }
+
+// Draining returns a channel that is closed as soon as the worker begins to stop. The handler then has [Worker.Grace]
+// until its context ends. A long handler should report its progress and return [Snooze], to continue on another worker.
+func (e *Execution) Draining() <-chan struct{} { return e.draining }
 
 // IdempotencyKey returns a key that is the same for every attempt of the occurrence, and in the SDKs of all languages.
 func (e *Execution) IdempotencyKey() string {
@@ -108,7 +117,7 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 	case err != nil:
 		return result, err
 	case claim.Completed:
-		return decode[T](claim.Result)
+		return decode[T](encoded{bytes: claim.Result})
 	case !claim.Claimed:
 		return result, fmt.Errorf("%w %q", ErrKeyBusy, name)
 	}
@@ -117,8 +126,8 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 	}
 	// The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
 	// repeated.
-	encoded, refusal := encodeResult(result)
-	completion := &pb.CompleteRequest{Namespace: e.Namespace, Key: name, Token: e.Token, Result: encoded}
+	stored, refusal := encodeForDedup(result)
+	completion := &pb.CompleteRequest{Namespace: e.Namespace, Key: name, Token: e.Token, Result: stored.bytes}
 	if _, err = keys.Complete(context.WithoutCancel(ctx), completion); err != nil {
 		return result, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // The causes with which a worker cancels a handler's context; see [context.Cause]. After ErrCancelled, the worker still
-// reports what the handler returns. After the other causes, it ignores the return values.
+// reports what the handler returns. After the other causes, it ignores the return values, except that a [Snooze] after
+// ErrShutdown keeps its delay.
 var (
 	ErrCancelled  = errors.New("a caller has cancelled the execution")
 	ErrRunTimeout = WithClass(errors.New("the run timeout has expired"), "raftsched.RunTimeout")
@@ -24,8 +26,15 @@ var (
 const (
 	maxErrorBytes = 4 << 10
 	maxClassBytes = 200
+	maxBases      = 15
 	longestDelay  = 30 * 24 * time.Hour
 )
+
+// errReleased hands a lease back to the cluster at a shutdown. It counts neither as a failure nor as a lost lease.
+var errReleased = WithClass(snooze(ErrShutdown, 0), "raftsched.Shutdown")
+
+// anonymousClasses are the types behind errors.New, errors.Join and fmt.Errorf, which say nothing about an error.
+var anonymousClasses = []string{"errors.errorString", "errors.joinError", "fmt.wrapError", "fmt.wrapErrors"}
 
 // Permanent wraps a handler's error so that it is not retried: the execution becomes a dead letter immediately.
 func Permanent(err error) error {
@@ -34,6 +43,9 @@ func Permanent(err error) error {
 
 // RetryAfter wraps a handler's error with the delay before the next attempt, of up to 30 days. The retry policy's
 // limits on attempts and elapsed time still apply.
+//
+// Like [Permanent] and [WithClass], it returns nil for a nil error, so RetryAfter(send(), delay) succeeds if send does.
+// To run again although nothing has failed, return [Snooze].
 func RetryAfter(err error, delay time.Duration) error {
 	return annotate(err, func(failure *pb.Failure) { failure.RetryAfterMs = max(min(delay, longestDelay).Milliseconds(), 1) })
 }
@@ -42,9 +54,12 @@ func RetryAfter(err error, delay time.Duration) error {
 func Snooze(delay time.Duration) error { return snooze(fmt.Errorf("snoozed for %s", delay), delay) }
 
 // WithClass names the class of a handler's error, such as "billing.CardDeclined". Retry policies and searches match
-// the class. The default is the type of the innermost error.
+// the class. It replaces the classes of the errors that it wraps.
+//
+// Without it, the class is the innermost type that does not come from the packages errors and fmt, and a retry policy
+// also matches the types that wrap it.
 func WithClass(err error, class string) error {
-	return annotate(err, func(failure *pb.Failure) { failure.ErrorClass = class })
+	return annotate(err, func(failure *pb.Failure) { failure.ErrorClass, failure.ErrorBases = class, nil })
 }
 
 func snooze(err error, delay time.Duration) error {
@@ -66,10 +81,14 @@ func annotate(err error, apply func(*pb.Failure)) error {
 	return &annotated{err, apply}
 }
 
-func failureOf(err error) *pb.Failure {
+func failureOf(err error, tokens *tokenSource) *pb.Failure {
 	// Unlike err.Error(), Sprint does not panic if the error is a nil pointer.
-	failure := &pb.Failure{Error: truncate(fmt.Sprint(err), maxErrorBytes)}
+	failure := &pb.Failure{Error: truncate(tokens.mask(fmt.Sprint(err)), maxErrorBytes)}
 	describe(err, failure)
+	if slices.Contains(anonymousClasses, failure.ErrorClass) && len(failure.ErrorBases) > 0 {
+		// The anonymous class stays among the bases, because retry policies may name it.
+		failure.ErrorClass, failure.ErrorBases[0] = failure.ErrorBases[0], failure.ErrorClass
+	}
 	failure.ErrorClass = truncate(failure.ErrorClass, maxClassBytes)
 	failure.Snooze = failure.Snooze && !failure.Permanent
 	if failure.Permanent {
@@ -94,6 +113,15 @@ func describe(err error, failure *pb.Failure) {
 	}
 	if annotated, ok := err.(*annotated); ok {
 		annotated.apply(failure)
+	} else {
+		addBase(failure, truncate(classOf(err), maxClassBytes))
+	}
+}
+
+func addBase(failure *pb.Failure, class string) {
+	known := class == failure.ErrorClass || slices.Contains(failure.ErrorBases, class)
+	if !known && !slices.Contains(anonymousClasses, class) && len(failure.ErrorBases) < maxBases {
+		failure.ErrorBases = append(failure.ErrorBases, class)
 	}
 }
 

@@ -7,64 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	pb "raftsched/raftschedv1"
 )
-
-// An Option configures a new job. For a setting that has no predefined Option, write your own:
-//
-//	func(r *raftschedv1.CreateJobRequest) { r.Job.Tenant = "acme" }
-type Option func(*pb.CreateJobRequest)
-
-// At runs the job once, at this time.
-func At(when time.Time) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_RunAt{RunAt: timestamppb.New(when)} }
-}
-
-// After runs the job once, after this delay by the cluster's clock.
-func After(delay time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_Delay{Delay: durationpb.New(delay)} }
-}
-
-// Cron runs the job at the ticks of a cron expression, in an IANA time zone. The zone "" is UTC.
-func Cron(expression, timeZone string) Option {
-	return func(r *pb.CreateJobRequest) {
-		r.Job.Schedule = &pb.Job_Cron{Cron: &pb.Cron{Expression: expression, TimeZone: timeZone}}
-	}
-}
-
-// Every runs the job at this interval.
-func Every(interval time.Duration) Option {
-	return func(r *pb.CreateJobRequest) {
-		r.Job.Schedule = &pb.Job_Interval{Interval: &pb.Interval{Every: durationpb.New(interval)}}
-	}
-}
-
-// Name gives the job a name that is unique in its namespace.
-func Name(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Name = &name } }
-
-// Namespace puts the job into a namespace other than "default".
-func Namespace(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Namespace = name } }
-
-// Queue puts the job into a queue other than "default".
-func Queue(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Queue = name } }
-
-// Retry sets the maximum number of attempts, and the delay before the first retry. The delay doubles with each retry.
-func Retry(attempts uint32, backoff time.Duration) Option {
-	return func(r *pb.CreateJobRequest) {
-		r.Job.Retry = &pb.RetryPolicy{MaxAttempts: attempts, InitialBackoff: durationpb.New(backoff)}
-	}
-}
-
-// RunTimeout fails any attempt that takes longer than the timeout.
-func RunTimeout(timeout time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationpb.New(timeout) }
-}
-
-// RequestID makes the create idempotent: all calls with this id register one job, even from several processes.
-func RequestID(id string) Option { return func(r *pb.CreateJobRequest) { r.RequestId = &id } }
 
 // Create registers a job, which runs immediately unless an option gives it a schedule. A []byte or string payload is
 // sent unchanged, and any other payload is encoded as JSON.
@@ -75,6 +20,37 @@ func (c *Client) Create(ctx context.Context, handler string, payload any, option
 	}
 	response, err := pb.NewJobServiceClient(c).CreateJob(ctx, request)
 	return response.GetJob(), err
+}
+
+// A JobSpec describes one job for [Client.CreateMany]. [Task.Spec] makes one with a typed payload.
+type JobSpec struct {
+	Handler string
+	Payload any
+	Options []Option
+}
+
+// CreateMany registers up to 10,000 jobs in one call, all or none, and returns their ids in the same order. A
+// [RequestID] in the options of any job applies to the whole call.
+func (c *Client) CreateMany(ctx context.Context, jobs ...JobSpec) ([]uint64, error) {
+	if len(jobs) == 0 {
+		return nil, nil
+	}
+	request := &pb.BatchCreateJobsRequest{}
+	for i, job := range jobs {
+		create, err := createRequest(job.Handler, job.Payload, append([]Option{After(0)}, job.Options...))
+		if err != nil {
+			return nil, fmt.Errorf("jobs[%d]: %w", i, err)
+		}
+		if create.RequestId != nil {
+			if request.RequestId != nil && *request.RequestId != *create.RequestId {
+				return nil, invalid("RequestID", "jobs[%d] has a second id, but one id applies to the whole call", i)
+			}
+			request.RequestId = create.RequestId
+		}
+		request.Jobs = append(request.Jobs, create.Job)
+	}
+	response, err := pb.NewJobServiceClient(c).BatchCreateJobs(ctx, request)
+	return response.GetJobIds(), err
 }
 
 // A Step is one job of a workflow.
@@ -193,16 +169,19 @@ func resultOf[T any](ctx context.Context, client *Client, executionID uint64) (r
 	if err != nil {
 		return result, err
 	}
-	return decode[T](response.Result)
+	return decode[T](encoded{response.Result, response.Encoding})
 }
 
 func createRequest(handler string, payload any, options []Option) (*pb.CreateJobRequest, error) {
-	encoded, contentType, err := encode(payload)
+	value, err := encode(payload)
 	if err != nil {
 		return nil, invalid("payload", "neither []byte, string nor JSON: %v", err)
 	}
-	request := &pb.CreateJobRequest{Job: &pb.Job{Handler: handler, Payload: encoded, ContentType: contentType}}
+	request := &pb.CreateJobRequest{Job: &pb.Job{Handler: handler, Payload: value.bytes, ContentType: value.contentType()}}
 	for _, option := range options {
+		if option == nil {
+			return nil, invalid("options", "must not contain nil")
+		}
 		option(request)
 	}
 	return request, nil

@@ -2,8 +2,6 @@ package raftsched
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -54,6 +52,11 @@ type lease struct {
 	stop  context.CancelCauseFunc
 	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
 	ended bool
+	// cancelled means that a caller has asked for the handler to stop, and interrupted that the grace period is over.
+	// In both cases, the lease stays open for the handler's cleanup.
+	cancelled, interrupted bool
+	// failed is the error for OnError, if the attempt has failed.
+	failed error
 	// startedOver is the stream on which the Started message was sent, or nil if it has yet to be sent.
 	startedOver  *stream
 	sentProgress *pb.ProgressReport
@@ -100,6 +103,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			Upstreams:    upstreams[id],
 			LastProgress: message.Progress[id].GetValue(),
 			client:       s.client,
+			draining:     s.drainBegun,
 		}}
 		if kind.RunTimeoutMs > 0 {
 			l.deadline = time.Now().Add(time.Duration(kind.RunTimeoutMs) * time.Millisecond)
@@ -141,52 +145,6 @@ func (s *session) startWaiting() {
 	}
 }
 
-func (s *session) start(l *lease) {
-	ctx, stop := context.WithCancelCause(s.base)
-	l.began, l.stop = time.Now(), stop
-	s.running++
-	go func() {
-		var result []byte
-		// This error is reported if the handler calls runtime.Goexit, and so never returns.
-		err := errors.New("the handler has ended its goroutine")
-		defer func() {
-			s.change(func() { s.running--; s.finish(l, result, err); s.startWaiting() })
-			stop(nil)
-		}()
-		if !l.deadline.IsZero() {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadlineCause(ctx, l.deadline, ErrRunTimeout)
-			defer cancel()
-		}
-		if function := s.handlers[l.Handler]; function != nil {
-			result, err = function(ctx, l.Execution, l.payload)
-		} else {
-			err = snooze(fmt.Errorf("this worker has no handler %q", l.Handler), unknownHandlerDelay)
-		}
-	}()
-}
-
-// finish adds an attempt's outcome to the ack buffer, unless the lease has already ended.
-func (s *session) finish(l *lease, result []byte, err error) {
-	if l.ended {
-		return
-	}
-	l.ended = true
-	if l.timedOut() {
-		err = ErrRunTimeout
-	}
-	outcome := &report{lease: l, ended: time.Now(), result: result, progress: l.progress.Load()}
-	if err != nil {
-		failure := failureOf(err)
-		failure.Token, failure.ExecutionId = l.Token, l.ID
-		failure.StartedMs, failure.EndedMs = l.began.UnixMilli(), outcome.ended.UnixMilli()
-		if outcome.failure = failure; !failure.Snooze {
-			s.Logger.Warn("an attempt has failed", "handler", l.Handler, "job", l.JobID, "attempt", l.Attempt, "error", err)
-		}
-	}
-	s.unsent = append(s.unsent, outcome)
-}
-
 // abandon ends a lease and stops its handler, without reporting an outcome. It returns false if the lease had ended.
 func (s *session) abandon(l *lease, cause error) bool {
 	if l.ended {
@@ -195,6 +153,8 @@ func (s *session) abandon(l *lease, cause error) bool {
 	l.ended = true
 	if l.stop != nil {
 		l.stop(cause)
+		s.lingering[l] = uptime()
+		s.queueProgress(l)
 	}
 	s.forget(l)
 	return true
@@ -269,9 +229,12 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 		}
 	case message.Question != 0:
 	case requested:
+		l.cancelled = true
 		l.stop(ErrCancelled)
 	case message.Reason == pb.CancelReason_CANCEL_REASON_RUN_TIMEOUT:
-		s.abandon(l, ErrRunTimeout)
+		if s.abandon(l, ErrRunTimeout) {
+			s.noteFailure(l, ErrRunTimeout)
+		}
 	case message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED:
 		s.abandon(l, ErrReplaced)
 	default:
@@ -280,6 +243,14 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 	if message.Question != 0 {
 		response := &pb.CancelAnswer{Question: message.Question, Begun: begun}
 		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_CancelAnswer{CancelAnswer: response}})
+	}
+}
+
+// queueProgress adds the handler's latest progress to the ack buffer, unless it has been added before.
+func (s *session) queueProgress(l *lease) {
+	if progress := l.progress.Load(); progress != l.sentProgress {
+		l.sentProgress, l.progressDue = progress, uptime()+progressInterval
+		s.unsent = append(s.unsent, &report{lease: l, progress: progress})
 	}
 }
 
@@ -295,12 +266,12 @@ func (s *session) checkLeases(now time.Duration) {
 			continue
 		}
 		if l.timedOut() {
-			s.finish(l, nil, ErrRunTimeout)
+			s.finish(l, encoded{}, ErrRunTimeout)
+			s.lingering[l] = now
 			continue
 		}
-		if progress := l.progress.Load(); progress != l.sentProgress && now >= l.progressDue {
-			l.sentProgress, l.progressDue = progress, now+progressInterval
-			s.unsent = append(s.unsent, &report{lease: l, progress: progress})
+		if now >= l.progressDue {
+			s.queueProgress(l)
 		}
 		if l.startedOver == nil && stream != nil && time.Since(l.began) >= s.startedAfter {
 			l.startedOver = stream

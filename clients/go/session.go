@@ -46,10 +46,14 @@ type session struct {
 	lastHeartbeat                 heartbeat
 	renewed                       uint64
 	draining, closed              bool
-	refusal                       error
+	// drainBegun is closed when draining is set.
+	drainBegun chan struct{}
+	// fatal is the error that ends Run.
+	fatal error
 
 	leases
 	ackBuffer
+	watchdog
 }
 
 type heartbeat struct {
@@ -59,11 +63,13 @@ type heartbeat struct {
 
 func newSession(ctx context.Context, settings Worker, client *Client) *session {
 	return &session{
-		Worker:  settings,
-		client:  client,
-		base:    context.WithoutCancel(ctx),
-		changed: make(chan struct{}, 1),
-		leases:  leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
+		Worker:     settings,
+		client:     client,
+		base:       context.WithoutCancel(ctx),
+		drainBegun: make(chan struct{}),
+		watchdog:   watchdog{lingering: map[*lease]time.Duration{}},
+		changed:    make(chan struct{}, 1),
+		leases:     leases{byID: map[uint64]*lease{}, batches: map[uint64]*batch{}, declined: map[leaseKey]time.Duration{}},
 	}
 }
 
@@ -76,14 +82,15 @@ func (s *session) serve(ctx context.Context) error {
 	defer connections.Wait()
 	defer disconnect()
 
-	s.workUntil(ctx, func() bool { return s.refusal != nil })
+	s.workUntil(ctx, func() bool { return s.fatal != nil })
 	s.drain()
-	var refusal error
-	s.locked(func() { refusal = s.refusal })
-	return refusal
+	var fatal error
+	s.locked(func() { fatal = s.fatal })
+	return fatal
 }
 
-// drain shuts down gracefully: it waits for the handlers, then for their reports, and then closes the streams.
+// drain shuts down gracefully: it waits for the handlers, stops the rest and releases their leases, waits for the
+// reports to be confirmed, and then closes the streams. Heartbeats continue throughout.
 func (s *session) drain() {
 	wait := func(limit time.Duration, done func() bool) {
 		ctx, cancel := context.WithTimeout(s.base, limit)
@@ -92,12 +99,16 @@ func (s *session) drain() {
 	}
 	var ttl time.Duration
 	s.locked(func() { s.draining, ttl = true, s.ttl })
-	wait(s.Grace, func() bool { return s.running == 0 })
-	s.locked(func() { s.dropLeases(ErrShutdown) })
-	wait(shutdownStepTimeout, func() bool { return s.running == 0 })
+	close(s.drainBegun)
+	idle := func() bool { return s.running == len(s.stuck(1)) }
+	wait(s.Grace, idle)
+	s.locked(s.interruptHandlers)
+	wait(shutdownStepTimeout, idle)
+	s.locked(s.releaseInterrupted)
 	wait(ttl, s.allConfirmed)
 	s.locked(func() {
 		s.closed = true
+		s.logUnconfirmed()
 		if stream := s.nextStream(&s.reportCursor); stream != nil {
 			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Goodbye{Goodbye: &pb.Goodbye{}}})
 		}
@@ -148,11 +159,15 @@ func (s *session) change(action func()) {
 // handlers stop before the cluster leases their executions to another worker.
 func (s *session) valid() bool { return uptime()+2*tickInterval < s.validUntil }
 
-func (s *session) tick() {
-	now := uptime()
+func (s *session) checkExpiry() {
 	if !s.valid() && s.dropLeases(ErrLeaseLost) {
 		s.Logger.Warn("no node has renewed the session in time, so the handlers were stopped")
 	}
+}
+
+func (s *session) tick() {
+	now := uptime()
+	s.checkExpiry()
 	for _, stream := range s.streams {
 		if len(stream.heartbeats) > 0 {
 			oldest := stream.heartbeats[0]
@@ -173,6 +188,7 @@ func (s *session) tick() {
 		}
 	}
 	s.checkLeases(now)
+	s.checkStuck()
 }
 
 func (s *session) flush() {
@@ -241,6 +257,7 @@ func (s *session) sendCredit() {
 func (s *session) lose(reason string) {
 	if !s.closed {
 		s.Logger.Warn("the session is lost", "reason", reason)
+		s.logUnconfirmed()
 	}
 	s.dropLeases(ErrLeaseLost)
 	for _, stream := range s.streams {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -65,17 +66,18 @@ func (st *stream) drop() {
 // stayConnected keeps a stream to the node open until ctx ends. If the node rejects a worker that has never had a
 // session, Run returns the error. A worker that has had a session keeps retrying, because its token may be replaced.
 func (s *session) stayConnected(ctx context.Context, address string) {
-	pause, reported := firstPause, false
+	// logged is the cause that was logged last in this outage.
+	pause, logged := firstPause, ""
 	for ctx.Err() == nil {
 		began := time.Now()
 		joined, err := s.connect(ctx, address)
 		// The backoff is reset only after a stream that lasted, because a node that is shutting down accepts a stream
 		// and then closes it immediately.
 		if joined && time.Since(began) > longestPause {
-			pause, reported = firstPause, false
+			pause, logged = firstPause, ""
 		}
 		var closed, first bool
-		failure := fromRPC(err)
+		failure := fromRPC(err, s.client.config.tokens)
 		s.change(func() {
 			closed, first = s.closed, s.lastHeartbeat.sequence == 0
 			if failure.Reason == "WRONG_CLUSTER" && len(s.streams) == 0 && !s.valid() {
@@ -87,15 +89,20 @@ func (s *session) stayConnected(ctx context.Context, address string) {
 		case closed || ctx.Err() != nil:
 			return
 		case first && slices.Contains(refusals, failure.Code):
-			s.change(func() { s.refusal = failure })
+			s.change(func() { s.fatal = failure })
 			return
-		case err != nil && !reported:
+		case err != nil && causeOf(failure) != logged:
 			s.Logger.Warn("no stream to a node; trying again", "node", address, "error", err)
-			reported = true
+			logged = causeOf(failure)
 		}
 		pause = backOff(ctx, pause)
 	}
 }
+
+var numbers = regexp.MustCompile(`[0-9]+`)
+
+// causeOf returns a text that is equal for errors with the same cause. Ports and times differ between attempts.
+func causeOf(failure *Error) string { return numbers.ReplaceAllString(failure.Error(), "") }
 
 // connect opens one stream and serves it until it ends. Each stream gets a new connection, because the previous
 // connection may be dead.

@@ -14,16 +14,21 @@ import (
 
 // tokenSource supplies the token from the configuration or the environment, and reloads RAFTSCHED_TOKEN_FILE.
 type tokenSource struct {
-	path string
+	path   string
+	logger *slog.Logger
 
 	mu    sync.Mutex
 	token string
 	read  time.Time
+	// earlier holds the latest tokens that the file has replaced, which stay masked.
+	earlier []string
+	// unreadable means that the last reload has failed, and that this has been logged.
+	unreadable bool
 }
 
-func newTokenSource(given string) (source *tokenSource, err error) {
+func newTokenSource(given string, logger *slog.Logger) (source *tokenSource, err error) {
 	variable, path := tokenVariable(), os.Getenv("RAFTSCHED_TOKEN_FILE")
-	source = &tokenSource{token: strings.TrimSpace(cmp.Or(given, os.Getenv(variable))), read: time.Now()}
+	source = &tokenSource{token: strings.TrimSpace(cmp.Or(given, os.Getenv(variable))), read: time.Now(), logger: logger}
 	if source.token == "" && path != "" {
 		source.path = path
 		source.token, err = readToken(path)
@@ -31,7 +36,7 @@ func newTokenSource(given string) (source *tokenSource, err error) {
 		err = invalid("Token", "must be ASCII characters without spaces")
 	} else if given == "" && path != "" {
 		if inFile, err := readToken(path); err != nil || inFile != source.token {
-			slog.Warn("RAFTSCHED_TOKEN_FILE is ignored, because " + variable + " is set too; unset one of them")
+			logger.Warn("RAFTSCHED_TOKEN_FILE is ignored, because " + variable + " is set too; unset one of them")
 		}
 	}
 	return source, err
@@ -65,7 +70,12 @@ func (s *tokenSource) get() string {
 	defer s.mu.Unlock()
 	if s.path != "" && time.Since(s.read) >= time.Second {
 		s.read = time.Now()
-		if token, err := readToken(s.path); err == nil {
+		token, err := readToken(s.path)
+		if err != nil && !s.unreadable {
+			s.logger.Warn("the token file cannot be reloaded, so the previous token stays in use", "error", err)
+		}
+		if s.unreadable = err != nil; err == nil && token != s.token {
+			s.earlier = append(s.earlier[max(0, len(s.earlier)+1-maxEarlierTokens):], s.token)
 			s.token = token
 		}
 	}
@@ -78,6 +88,9 @@ func readToken(path string) (string, error) {
 		return "", err
 	}
 	words := tokenWords(decodeText(content))
+	if len(words) == 0 {
+		return "", invalid("RAFTSCHED_TOKEN_FILE", "names a file that is empty; it must hold one token")
+	}
 	if len(words) != 1 || !isToken(words[0]) {
 		return "", invalid("RAFTSCHED_TOKEN_FILE", "must name a file that holds one token and nothing else")
 	}

@@ -1,52 +1,151 @@
 package raftsched
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+
+	pb "raftsched/raftschedv1"
 )
 
 const maxResultBytes = 64 << 10
 
-// encode returns the bytes and content type of a payload or result. A []byte is unchanged, a string is text, nil and
-// struct{} are empty, and any other value is JSON.
-func encode(value any) (encoded []byte, contentType string, err error) {
-	switch value := value.(type) {
-	case nil, struct{}:
-		return nil, "", nil
-	case []byte:
-		return value, "", nil
-	case string:
-		return []byte(value), "text/plain; charset=utf-8", nil
-	}
-	encoded, err = json.Marshal(value)
-	return encoded, "application/json", err
+const (
+	unspecified = pb.ResultEncoding_RESULT_ENCODING_UNSPECIFIED
+	asBytes     = pb.ResultEncoding_RESULT_ENCODING_BYTES
+	asText      = pb.ResultEncoding_RESULT_ENCODING_TEXT
+	asJSON      = pb.ResultEncoding_RESULT_ENCODING_JSON
+	asJSONBytes = pb.ResultEncoding_RESULT_ENCODING_JSON_BYTES
+)
+
+// encoded is a payload or result as the cluster stores it.
+type encoded struct {
+	bytes    []byte
+	encoding pb.ResultEncoding
 }
 
-// decode reverses encode. Empty input decodes to the zero value.
-func decode[T any](encoded []byte) (value T, err error) {
+func (e encoded) contentType() string {
+	switch e.encoding {
+	case asText:
+		return "text/plain; charset=utf-8"
+	case asJSON:
+		return "application/json"
+	}
+	return ""
+}
+
+func encodingOf(contentType string) pb.ResultEncoding {
+	media, _, _ := strings.Cut(contentType, ";")
+	switch media = strings.ToLower(strings.TrimSpace(media)); {
+	case media == "application/json" || strings.HasSuffix(media, "+json"):
+		return asJSON
+	case strings.HasPrefix(media, "text/"):
+		return asText
+	}
+	return unspecified
+}
+
+// encode leaves a []byte unchanged, and writes a string as text. nil and struct{} are empty, and the rest is JSON.
+func encode(value any) (encoded, error) {
+	switch value := value.(type) {
+	case nil, struct{}:
+		return encoded{}, nil
+	case []byte:
+		return encoded{value, asBytes}, nil
+	case string:
+		return encoded{[]byte(value), asText}, nil
+	}
+	document, err := json.Marshal(value)
+	return encoded{document, asJSON}, err
+}
+
+// encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
+func encodeResult(value any) (encoded, error) {
+	result, err := encode(value)
+	if err != nil {
+		return encoded{}, Permanent(fmt.Errorf("the result is not JSON: %w", err))
+	}
+	if size := len(result.bytes); size > maxResultBytes {
+		err = fmt.Errorf("the result has %d bytes, and the limit is %d: store it elsewhere", size, maxResultBytes)
+		return encoded{}, Permanent(WithClass(err, "raftsched.ResultTooLarge"))
+	}
+	return result, nil
+}
+
+// encodeForDedup writes a value in the form in which T is read, because a key stores no encoding. So a string or a
+// []byte inside an interface is JSON.
+func encodeForDedup[T any](value T) (encoded, error) {
+	if reflect.TypeFor[T]().Kind() == reflect.Interface && any(value) != nil {
+		return encodeResult(&value)
+	}
+	return encodeResult(value)
+}
+
+// decodePayload is like decode, except that text is parsed for an `any` whenever it is JSON. Senders may have
+// serialized a number or a boolean themselves.
+func decodePayload[T any](payload []byte, contentType string) (T, error) {
+	encoding := encodingOf(contentType)
+	if encoding == asText && reflect.TypeFor[T]().Kind() == reflect.Interface && json.Valid(payload) {
+		encoding = asJSON
+	}
+	return decode[T](encoded{payload, encoding})
+}
+
+// decode reads a value that any of the SDKs has written. Empty input decodes to the zero value, unless it is text.
+func decode[T any](e encoded) (value T, err error) {
 	switch target := any(&value).(type) {
 	case *struct{}:
 	case *[]byte:
-		*target = encoded
-	case *string:
-		*target = string(encoded)
-	default:
-		if len(encoded) > 0 {
-			err = json.Unmarshal(encoded, target)
+		if e.encoding == asJSONBytes {
+			err = unmarshal(e.bytes, target)
+		} else {
+			*target = e.bytes
 		}
+	case *string:
+		isJSON := e.encoding == asJSON || e.encoding == asJSONBytes
+		if !isJSON || !startsWithAny(e.bytes, `"`) || json.Unmarshal(e.bytes, target) != nil {
+			*target = string(e.bytes)
+		}
+	default:
+		err = decodeTyped(e, target)
 	}
 	return value, err
 }
 
-// encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
-func encodeResult(value any) ([]byte, error) {
-	encoded, _, err := encode(value)
+func decodeTyped(e encoded, target any) error {
+	if e.encoding == asText && takesText(reflect.TypeOf(target), e.bytes) {
+		return unmarshalText(e.bytes, target)
+	}
+	if len(e.bytes) == 0 {
+		return nil
+	}
+	err := unmarshal(e.bytes, target)
+	// Text that is no JSON of this type may be the content of a JSON string, as for a time.Time.
+	mayBeText := e.encoding == asText || e.encoding == unspecified && !startsWithAny(e.bytes, `{["`)
+	if err != nil && mayBeText && utf8.Valid(e.bytes) && unmarshalText(e.bytes, target) == nil {
+		return nil
+	}
+	return err
+}
+
+// takesText reports whether a type gets a text as it is, instead of parsing it as JSON.
+func takesText(target reflect.Type, text []byte) bool {
+	target = plainType(target)
+	return target != nil && (target.Kind() == reflect.String || target.Kind() == reflect.Interface && !startsWithAny(text, "{["))
+}
+
+func unmarshalText(text []byte, target any) error {
+	quoted, err := json.Marshal(string(text))
 	if err != nil {
-		return nil, Permanent(fmt.Errorf("the result is not JSON: %w", err))
+		return err
 	}
-	if len(encoded) > maxResultBytes {
-		err = fmt.Errorf("the result has %d bytes, and the limit is %d: store it elsewhere", len(encoded), maxResultBytes)
-		return nil, Permanent(WithClass(err, "raftsched.ResultTooLarge"))
-	}
-	return encoded, nil
+	return json.Unmarshal(quoted, target)
+}
+
+func startsWithAny(document []byte, characters string) bool {
+	document = bytes.TrimSpace(document)
+	return len(document) > 0 && strings.IndexByte(characters, document[0]) >= 0
 }

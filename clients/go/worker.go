@@ -5,9 +5,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
-	"runtime/debug"
+	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,15 +21,25 @@ type Worker struct {
 	Concurrency int
 	// Name appears in the cluster's status and in attempts. Default: the host name and process id.
 	Name string
-	// Grace is the time that handlers get to finish when the worker stops. Default: 30 s.
+	// Grace is the time that handlers get to finish when the worker stops. After that, their contexts end, and
+	// their executions return to the queue with their progress, without using an attempt. Default: 30 s.
 	Grace time.Duration
+	// StuckAfter is the time after which a handler that ignores being stopped is logged. If such handlers have filled
+	// all slots for ten times as long, Run returns [ErrStuck]. Default: 1 min.
+	StuckAfter time.Duration
+	// Middleware wraps every handler. The first item is the outermost.
+	Middleware []Middleware
+	// OnError is called for each failed attempt, including panics and run timeouts, once the handler has returned. It
+	// is not called for a snooze, a cancel, a lost lease or a shutdown. It occupies the handler's slot, and cannot
+	// change the outcome.
+	OnError func(ctx context.Context, e *Execution, err error)
 	// Logger logs failed attempts and lost connections. Default: [slog.Default].
 	Logger *slog.Logger
 
 	handlers map[string]handler
+	// runs counts the calls of Run in progress. It is accessed atomically; an atomic.Int32 would forbid copying a Worker.
+	runs int32
 }
-
-type handler func(ctx context.Context, e *Execution, payload []byte) ([]byte, error)
 
 // Handle registers the function for jobs with this handler name. Each call of the function runs in its own goroutine.
 //
@@ -38,27 +48,25 @@ type handler func(ctx context.Context, e *Execution, payload []byte) ([]byte, er
 // the job's retry policy decides whether to retry; see also [Permanent], [RetryAfter] and [Snooze]. The function should
 // return soon after its context ends.
 //
-// Handle panics if the name is already registered.
+// Handle panics if the name is already registered, or if the worker is running.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
+	if atomic.LoadInt32(&w.runs) > 0 {
+		panic(fmt.Sprintf("raftsched: the handler %q is registered too late: call Handle before Run", name))
+	}
 	if w.handlers[name] != nil {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered twice", name))
 	}
 	if w.handlers == nil {
 		w.handlers = map[string]handler{}
 	}
-	w.handlers[name] = func(ctx context.Context, e *Execution, payload []byte) (result []byte, err error) {
-		defer func() {
-			if value := recover(); value != nil {
-				err = WithClass(fmt.Errorf("panic: %v\n%s", value, debug.Stack()), "panic")
-			}
-		}()
-		input, err := decode[In](payload)
+	w.handlers[name] = func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
+		input, err := decodePayload[In](payload, e.ContentType)
 		if err != nil {
-			return nil, Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
+			return encoded{}, Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
 		}
 		output, err := function(ctx, e, input)
 		if err != nil {
-			return nil, err
+			return encoded{}, err
 		}
 		return encodeResult(output)
 	}
@@ -67,31 +75,52 @@ func Handle[In, Out any](w *Worker, name string, function func(context.Context, 
 // Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.
 //
 // Run keeps reconnecting while nodes are down. It returns an [*Error] if a setting is invalid, or if the cluster
-// rejects the worker's first session.
+// rejects the worker's first session, and [ErrStuck] if stuck handlers leave it no slot.
 func (w *Worker) Run(ctx context.Context) error {
-	switch {
-	case len(w.handlers) == 0:
-		return invalid("handlers", "call Handle before Run")
-	case w.Concurrency < 0:
-		return invalid("Concurrency", "must not be negative")
-	case w.Grace < 0:
-		return invalid("Grace", "must not be negative")
+	settings, err := w.complete()
+	if err != nil {
+		return err
 	}
-	client, err := NewClient(w.Config)
+	atomic.AddInt32(&w.runs, 1)
+	defer atomic.AddInt32(&w.runs, -1)
+	client, err := newClient(w.Config, settings.Logger)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	settings := Worker{
-		Queues:      w.Queues,
+	settings.Logger = slog.New(maskingHandler{settings.Logger.Handler(), client.config.tokens})
+	return newSession(ctx, settings, client).serve(ctx)
+}
+
+// complete checks the settings, and returns a copy with the defaults, and with the middleware around each handler.
+func (w *Worker) complete() (Worker, error) {
+	switch {
+	case w == nil || len(w.handlers) == 0:
+		return Worker{}, invalid("handlers", "call Handle before Run")
+	case w.Concurrency < 0:
+		return Worker{}, invalid("Concurrency", "must not be negative")
+	case w.Grace < 0:
+		return Worker{}, invalid("Grace", "must not be negative")
+	case w.StuckAfter < 0:
+		return Worker{}, invalid("StuckAfter", "must not be negative")
+	case slices.ContainsFunc(w.Middleware, func(m Middleware) bool { return m == nil }):
+		return Worker{}, invalid("Middleware", "must not contain nil")
+	}
+	queues, handlers := slices.Clone(w.Queues), map[string]handler{}
+	if len(queues) == 0 {
+		queues = []string{"default"}
+	}
+	for name, function := range w.handlers {
+		handlers[name] = function.within(w.Middleware)
+	}
+	return Worker{
+		Queues:      queues,
 		Concurrency: cmp.Or(w.Concurrency, 100),
 		Name:        cmp.Or(w.Name, fmt.Sprintf("%s-%d", hostName(), os.Getpid())),
 		Grace:       cmp.Or(w.Grace, 30*time.Second),
+		StuckAfter:  cmp.Or(w.StuckAfter, time.Minute),
+		OnError:     w.OnError,
 		Logger:      cmp.Or(w.Logger, slog.Default()),
-		handlers:    maps.Clone(w.handlers),
-	}
-	if len(settings.Queues) == 0 {
-		settings.Queues = []string{"default"}
-	}
-	return newSession(ctx, settings, client).serve(ctx)
+		handlers:    handlers,
+	}, nil
 }

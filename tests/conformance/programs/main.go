@@ -2,8 +2,11 @@
 package main
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -43,14 +46,30 @@ func main() {
 	case "wait":
 		client := must(raftsched.NewClient(raftsched.Config{}))
 		fmt.Println(must(raftsched.WaitResult[string](ctx, client, must(strconv.ParseUint(os.Args[2], 10, 64)))))
+	case "list":
+		for job, err := range must(raftsched.NewClient(raftsched.Config{})).Jobs(ctx, nil) {
+			fmt.Println(must(job, err).Id)
+		}
+	case "calls":
+		stop()
+		calls(must(raftsched.NewClient(raftsched.Config{Timeout: must(time.ParseDuration(os.Args[2] + "ms"))})))
 	case "tour":
 		tour(ctx, must(raftsched.NewClient(raftsched.Config{})), os.Args[2])
 	}
 }
 
 func worker() *raftsched.Worker {
-	grace := must(time.ParseDuration(cmp.Or(os.Getenv("GRACE_MS"), "60000") + "ms"))
-	w := &raftsched.Worker{Queues: []string{queue}, Concurrency: 4, Grace: grace}
+	w := &raftsched.Worker{
+		Queues:      []string{cmp.Or(os.Getenv("QUEUE"), queue)},
+		Concurrency: must(strconv.Atoi(cmp.Or(os.Getenv("SLOTS"), "4"))),
+		Grace:       must(time.ParseDuration(cmp.Or(os.Getenv("GRACE_MS"), "60000") + "ms")),
+		StuckAfter:  must(time.ParseDuration(cmp.Or(os.Getenv("STUCK_AFTER_MS"), "0") + "ms")),
+	}
+	for name, kind := range kinds {
+		kind.register(w, name)
+	}
+	registerUnruly(w)
+	handle(w, "long", long)
 	handle(w, "echo", func(_ context.Context, _ execution, payload []byte) ([]byte, error) { return payload, nil })
 	handle(w, "zeros", func(_ context.Context, _ execution, count int) ([]byte, error) { return make([]byte, count), nil })
 	handle(w, "add", func(_ context.Context, _ execution, terms struct{ A, B int }) (map[string]int, error) {
@@ -84,6 +103,10 @@ func worker() *raftsched.Worker {
 			return nil, raftsched.Snooze(time.Minute)
 		case "odd":
 			return nil, fmt.Errorf("declined: %w", (*os.PathError)(nil))
+		case "derived":
+			return nil, &CardDeclined{PaymentError{}}
+		case "leak":
+			return nil, errors.New("declined: " + os.Getenv("RAFTSCHED_TOKEN"))
 		case "crash":
 			panic("declined \xff")
 		}
@@ -121,6 +144,150 @@ func worker() *raftsched.Worker {
 		return result, nil
 	})
 	return w
+}
+
+type PaymentError struct{}
+
+func (PaymentError) Error() string { return "declined" }
+
+type CardDeclined struct{ error }
+
+func (e *CardDeclined) Unwrap() error { return e.error }
+
+func registerUnruly(w *raftsched.Worker) {
+	handle(w, "compute", func(_ context.Context, _ execution, ms int64) (any, error) {
+		for began := time.Now(); time.Since(began).Milliseconds() < ms; {
+		}
+		return nil, nil
+	})
+	handle(w, "block", func(_ context.Context, _ execution, path string) (any, error) {
+		for {
+			if _, err := os.Stat(path); err == nil {
+				return nil, nil
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	})
+	hang := func(context.Context, execution, struct{}) (any, error) { select {} }
+	handle(w, "hang", hang)
+	handle(w, "consume", func(_ context.Context, _ execution, payload []byte) ([]byte, error) {
+		defer clear(payload[:cap(payload)])
+		return bytes.Clone(payload), nil
+	})
+	handle(w, "register", func(context.Context, execution, struct{}) (verdict string, _ error) {
+		defer func() {
+			if recover() != nil {
+				verdict = "refused"
+			}
+		}()
+		handle(w, "late", hang)
+		return "accepted", nil
+	})
+}
+
+type plan struct {
+	Stops int
+	Then  string
+}
+
+func long(ctx context.Context, e execution, p plan) (stops int, _ error) {
+	if e.LastProgress != nil {
+		check(json.Unmarshal(e.LastProgress, &stops))
+	}
+	if stops == p.Stops {
+		return stops, nil
+	}
+	check(e.Progress(stops, 0, ""))
+	<-e.Draining()
+	fmt.Println("draining", e.ID)
+	if p.Then != "yield" {
+		<-ctx.Done()
+		fmt.Println("stopped", e.ID, stopReasons[context.Cause(ctx)])
+		time.Sleep(50 * time.Millisecond)
+	}
+	check(e.Progress(stops+1, 0, ""))
+	return stops, map[string]error{
+		"yield":  raftsched.Snooze(time.Millisecond),
+		"raise":  raftsched.Permanent(errors.New("stopped")),
+		"snooze": raftsched.Snooze(time.Minute),
+	}[p.Then]
+}
+
+// kind converts between a notation N and a native type T.
+type kind[N, T any] struct {
+	native   func(N) T
+	notation func(T) N
+}
+
+type noted[N any] struct {
+	Key   string `json:"key,omitempty"`
+	Value N      `json:"value"`
+}
+
+type record[Data any] struct {
+	Name string `json:"name"`
+	Data Data   `json:"data"`
+}
+
+var kinds = map[string]interface {
+	register(w *raftsched.Worker, name string)
+	call(client *raftsched.Client, line []byte) (any, error)
+}{
+	"text":  kind[string, string]{same[string], same[string]},
+	"bytes": kind[string, []byte]{fromHex, hex.EncodeToString},
+	"json":  kind[any, any]{same[any], same[any]},
+	"record": kind[record[string], record[[]byte]]{
+		func(r record[string]) record[[]byte] { return record[[]byte]{r.Name, fromHex(r.Data)} },
+		func(r record[[]byte]) record[string] { return record[string]{r.Name, hex.EncodeToString(r.Data)} },
+	},
+}
+
+func same[T any](value T) T { return value }
+
+func fromHex(digits string) []byte { return must(hex.DecodeString(digits)) }
+
+func (k kind[N, T]) register(w *raftsched.Worker, name string) {
+	handle(w, "take."+name, func(_ context.Context, _ execution, value T) (noted[N], error) {
+		return noted[N]{Value: k.notation(value)}, nil
+	})
+	handle(w, "give."+name, func(_ context.Context, _ execution, n noted[N]) (T, error) { return k.native(n.Value), nil })
+	handle(w, "keep."+name, func(ctx context.Context, e execution, n noted[N]) (noted[N], error) {
+		value, err := raftsched.Dedup(ctx, e, raftsched.Key{Name: n.Key}, func() (T, error) { return k.native(n.Value), nil })
+		return noted[N]{Value: k.notation(value)}, err
+	})
+}
+
+func (k kind[N, T]) call(client *raftsched.Client, line []byte) (any, error) {
+	var call struct {
+		Send, Queue, Read string
+		Value             N
+	}
+	check(json.Unmarshal(line, &call))
+	task := raftsched.NewTask[T, T](call.Send, raftsched.Queue(call.Queue))
+	if call.Send != "" {
+		job, err := task.Create(context.Background(), client, k.native(call.Value))
+		return job.GetId(), err
+	}
+	value, err := task.Wait(context.Background(), client, must(strconv.ParseUint(call.Read, 10, 64)))
+	return noted[N]{Value: k.notation(value)}, err
+}
+
+func calls(client *raftsched.Client) {
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, 4<<20)
+	for lines.Scan() {
+		var call struct{ Kind string }
+		check(json.Unmarshal(lines.Bytes(), &call))
+		var typed *raftsched.Error
+		if result, err := kinds[call.Kind].call(client, lines.Bytes()); errors.As(err, &typed) {
+			fmt.Println("error", string(typed.Reason), typed.Field)
+		} else if err != nil {
+			fmt.Println("error", err)
+		} else {
+			check(json.NewEncoder(os.Stdout).Encode(result))
+		}
+	}
+	check(lines.Err())
 }
 
 func handle[In, Out any](w *raftsched.Worker, name string, function func(context.Context, execution, In) (Out, error)) {

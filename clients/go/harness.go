@@ -1,0 +1,236 @@
+package raftsched
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	pb "raftsched/raftschedv1"
+)
+
+const defaultMaxAttempts = 3
+
+// A Harness runs a worker's handlers in a test, without a cluster. Each call of [Task.Test] is one attempt, with the
+// real encoding, middleware and error hook. After an error, the next call is the next attempt of the same execution,
+// whatever the retry policy says. After a success or a permanent error, it begins a new execution.
+//
+// Dedup keys last as long as the harness. [Execution.Client] records the jobs that a handler creates without checking
+// or running them, and refuses other calls. Attempts must not overlap, but the methods may be called during one.
+type Harness struct {
+	// Worker has the handlers. It need not run.
+	Worker *Worker
+	// Upstreams holds the values for [UpstreamResult], by the names of the steps.
+	Upstreams map[string]any
+	// LastProgress is the progress that the first attempt of an execution finds.
+	LastProgress json.RawMessage
+
+	mu sync.Mutex
+	// latest is the latest attempt, and failure is its outcome: nil for a success.
+	latest  *Execution
+	failure *pb.Failure
+	// draining belongs to the running attempt, or else to the next one.
+	draining chan struct{}
+	// results holds the encoded Upstreams. An upstream's execution id is its index plus 1.
+	results   []encoded
+	completed map[dedupKey][]byte
+	created   []*pb.Job
+}
+
+type dedupKey struct{ namespace, name string }
+
+// Test runs one attempt of the task in the harness, and returns its result or its error. To test a stop, cancel ctx
+// with a cause such as [ErrShutdown]; Test still returns what the handler returns.
+func (t Task[In, Out]) Test(ctx context.Context, h *Harness, payload In) (output Out, err error) {
+	request, err := createRequest(t.name, payload, t.options)
+	if err != nil {
+		return output, err
+	}
+	result, err := h.run(ctx, request.Job)
+	if err != nil {
+		return output, err
+	}
+	return decode[Out](result)
+}
+
+// Drain closes [Execution.Draining] for the running attempt, or else for the next one.
+func (h *Harness) Drain() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.draining = cmp.Or(h.draining, make(chan struct{}))
+	select {
+	case <-h.draining:
+	default:
+		close(h.draining)
+	}
+}
+
+// Progress returns the last report of the latest attempt, or nil.
+func (h *Harness) Progress() *pb.ProgressReport {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.latest == nil {
+		return nil
+	}
+	return h.latest.progress.Load()
+}
+
+// Failure describes the latest attempt's error as a cluster would see it: its class, its delay, and whether it is
+// permanent or a snooze. It is nil after a success.
+func (h *Harness) Failure() *pb.Failure {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.failure
+}
+
+// Created returns the jobs that the handlers have created, in order.
+func (h *Harness) Created() []*pb.Job {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.created)
+}
+
+func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
+	worker, err := h.Worker.complete()
+	if err != nil {
+		return encoded{}, err
+	}
+	function := worker.handlers[job.Handler]
+	if function == nil {
+		return encoded{}, invalid("Worker", "has no handler %q: call Handle first", job.Handler)
+	}
+	e, err := h.nextAttempt(job)
+	if err != nil {
+		return encoded{}, err
+	}
+	attemptCtx := ctx
+	if timeout := job.RunTimeout.AsDuration(); timeout > 0 {
+		var cancel context.CancelFunc
+		attemptCtx, cancel = context.WithTimeoutCause(ctx, timeout, ErrRunTimeout)
+		defer cancel()
+	}
+	result, err := function(attemptCtx, e, slices.Clone(job.Payload))
+	if context.Cause(attemptCtx) == ErrRunTimeout {
+		err = ErrRunTimeout
+	}
+	var failure *pb.Failure
+	if err != nil {
+		failure = failureOf(err, &tokenSource{})
+		if !failure.Snooze && worker.OnError != nil && ctx.Err() == nil {
+			worker.callOnError(ctx, e, err)
+		}
+	}
+	if context.Cause(attemptCtx) == ErrShutdown && !failure.GetSnooze() {
+		failure = failureOf(errReleased, &tokenSource{})
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.failure, h.draining = failure, nil
+	return result, err
+}
+
+func (h *Harness) nextAttempt(job *pb.Job) (*Execution, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.draining = cmp.Or(h.draining, make(chan struct{}))
+	last := cmp.Or(h.latest, &Execution{})
+	e := &Execution{
+		ID:           last.ID + 1,
+		JobID:        last.JobID + 1,
+		ScheduledFor: time.Now().UTC().Truncate(time.Millisecond),
+		Attempt:      1,
+		MaxAttempts:  cmp.Or(int(job.Retry.GetMaxAttempts()), defaultMaxAttempts),
+		Token:        last.Token + 1,
+		Handler:      job.Handler,
+		Namespace:    cmp.Or(job.Namespace, "default"),
+		Queue:        cmp.Or(job.Queue, "default"),
+		Tenant:       job.Tenant,
+		ContentType:  cmp.Or(job.ContentType, "application/octet-stream"),
+		LastProgress: h.LastProgress,
+		client:       &Client{harness: h},
+		draining:     h.draining,
+	}
+	if h.failure != nil && !h.failure.Permanent && last.Handler == e.Handler {
+		e.ID, e.JobID, e.ScheduledFor = last.ID, last.JobID, last.ScheduledFor
+		e.Attempt, e.LastProgress = last.Attempt, last.LastProgress
+		if !h.failure.Snooze {
+			e.Attempt++
+		}
+		if progress := last.progress.Load(); progress != nil {
+			e.LastProgress = progress.Value
+		}
+	}
+	h.results = nil
+	for _, step := range slices.Sorted(maps.Keys(h.Upstreams)) {
+		result, err := encodeResult(h.Upstreams[step])
+		if err != nil {
+			return nil, invalid("Upstreams", "%q: %v", step, err)
+		}
+		h.results = append(h.results, result)
+		e.Upstreams = append(e.Upstreams, &pb.UpstreamExecution{
+			Node: step, ExecutionId: uint64(len(h.results)), State: pb.UpstreamState_UPSTREAM_STATE_SUCCEEDED,
+		})
+	}
+	h.latest = e
+	return e, nil
+}
+
+// respond stands in for a node.
+func (h *Harness) respond(method string, request, response any) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var reply proto.Message
+	switch request := proto.Clone(request.(proto.Message)).(type) {
+	case *pb.ClaimRequest:
+		result, completed := h.completed[dedupKey{request.Namespace, request.Key}]
+		reply = &pb.ClaimResponse{Claimed: !completed, Completed: completed, Result: result}
+	case *pb.CompleteRequest:
+		if h.completed == nil {
+			h.completed = map[dedupKey][]byte{}
+		}
+		h.completed[dedupKey{request.Namespace, request.Key}] = request.Result
+		reply = &pb.CompleteResponse{}
+	case *pb.GetResultRequest:
+		if request.ExecutionId == 0 || request.ExecutionId > uint64(len(h.results)) {
+			return needsCluster(method)
+		}
+		result := h.results[request.ExecutionId-1]
+		reply = &pb.GetResultResponse{Result: result.bytes, Encoding: result.encoding}
+	case *pb.CreateJobRequest:
+		h.record(request.Job)
+		reply = &pb.CreateJobResponse{Job: request.Job}
+	case *pb.BatchCreateJobsRequest:
+		reply = &pb.BatchCreateJobsResponse{JobIds: h.record(request.Jobs...)}
+	case *pb.CreateWorkflowRequest:
+		var ids []uint64
+		for _, step := range request.Nodes {
+			ids = append(ids, h.record(step.Job)...)
+		}
+		reply = &pb.CreateWorkflowResponse{JobIds: ids}
+	default:
+		return needsCluster(method)
+	}
+	proto.Merge(response.(proto.Message), reply)
+	return nil
+}
+
+func (h *Harness) record(jobs ...*pb.Job) (ids []uint64) {
+	for _, job := range jobs {
+		h.created = append(h.created, job)
+		job.Id = uint64(len(h.created))
+		ids = append(ids, job.Id)
+	}
+	return ids
+}
+
+func needsCluster(method string) *Error {
+	message := fmt.Sprintf("a Harness cannot respond to %s: test this handler against `raftsched dev`", method)
+	return &Error{Code: codes.Unimplemented, Reason: reasonOf(codes.Unimplemented), Message: message}
+}

@@ -1,0 +1,82 @@
+package raftsched
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+)
+
+// node holds a client's channel to one address. After a call without a response, the channel is replaced: a firewall
+// may have forgotten the connection, or the name may lead elsewhere now. The node may also just be slow, so the calls
+// and streams on the replaced channel may finish.
+type node struct {
+	dial func() (*grpc.ClientConn, error)
+	// The client's lock guards avoidUntil.
+	avoidUntil time.Time
+
+	mu      sync.Mutex
+	current *grpc.ClientConn
+	// users counts the calls and streams of each open channel, plus one for being current. At 0, the channel is closed.
+	users  map[*grpc.ClientConn]int
+	closed bool
+}
+
+func newNode(config Config, address string) (*node, error) {
+	dial := func() (*grpc.ClientConn, error) { return config.dial(address) }
+	channel, err := dial()
+	if err != nil {
+		return nil, err
+	}
+	return &node{dial: dial, current: channel, users: map[*grpc.ClientConn]int{channel: 1}}, nil
+}
+
+// acquire returns the current channel, which stays open until release is called.
+func (n *node) acquire() (channel *grpc.ClientConn, release func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	channel = n.current
+	n.users[channel]++
+	return channel, sync.OnceFunc(func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.dropUser(channel)
+	})
+}
+
+// replace gives later calls a new channel, unless another call has replaced this one already.
+func (n *node) replace(silent *grpc.ClientConn) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed || n.current != silent {
+		return nil
+	}
+	channel, err := n.dial()
+	if err == nil {
+		n.current, n.users[channel] = channel, 1
+		n.dropUser(silent)
+	}
+	return err
+}
+
+func (n *node) dropUser(channel *grpc.ClientConn) {
+	if n.users[channel]--; n.users[channel] == 0 {
+		delete(n.users, channel)
+		// Closing a dead connection can take seconds. It fails only if the channel is closed already.
+		go channel.Close()
+	}
+}
+
+func (n *node) close() (err error) {
+	n.mu.Lock()
+	n.closed = true
+	channels := slices.Collect(maps.Keys(n.users))
+	n.mu.Unlock()
+	for _, channel := range channels {
+		err = errors.Join(err, channel.Close())
+	}
+	return err
+}

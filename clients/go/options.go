@@ -1,0 +1,133 @@
+package raftsched
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "raftsched/raftschedv1"
+)
+
+// An Option configures a new job. Of two options for the same setting, such as the schedule, the later one applies.
+// For a setting that has no predefined Option, write your own:
+//
+//	func(r *raftschedv1.CreateJobRequest) { r.Job.PauseAfterFailures = 3 }
+type Option func(*pb.CreateJobRequest)
+
+// At runs the job once, at this time.
+func At(when time.Time) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_RunAt{RunAt: timestamppb.New(when)} }
+}
+
+// After runs the job once, after this delay by the cluster's clock.
+func After(delay time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_Delay{Delay: durationpb.New(delay)} }
+}
+
+// Cron runs the job at the ticks of a cron expression, in an IANA time zone. The zone "" is UTC.
+func Cron(expression, timeZone string) Option {
+	return func(r *pb.CreateJobRequest) {
+		r.Job.Schedule = &pb.Job_Cron{Cron: &pb.Cron{Expression: expression, TimeZone: timeZone}}
+	}
+}
+
+// Every runs the job at this interval.
+func Every(interval time.Duration) Option {
+	return func(r *pb.CreateJobRequest) {
+		r.Job.Schedule = &pb.Job_Interval{Interval: &pb.Interval{Every: durationpb.New(interval)}}
+	}
+}
+
+// Name gives the job a name that is unique in its namespace.
+func Name(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Name = &name } }
+
+// Namespace puts the job into a namespace other than "default".
+func Namespace(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Namespace = name } }
+
+// Queue puts the job into a queue other than "default".
+func Queue(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Queue = name } }
+
+// Retry sets the maximum number of attempts, and the delay before the first retry. The delay doubles with each retry.
+func Retry(attempts uint32, backoff time.Duration) Option {
+	return func(r *pb.CreateJobRequest) {
+		policy := retryPolicy(r)
+		policy.MaxAttempts, policy.InitialBackoff = attempts, durationpb.New(backoff)
+	}
+}
+
+// RunTimeout fails any attempt that takes longer than the timeout.
+func RunTimeout(timeout time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationpb.New(timeout) }
+}
+
+// RequestID makes the create idempotent: all calls with this id register one job, even from several processes.
+func RequestID(id string) Option { return func(r *pb.CreateJobRequest) { r.RequestId = &id } }
+
+// Priority sets the priority within the queue, from 0 (the default) to 9. Higher priorities run first.
+func Priority(priority uint32) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Priority = priority }
+}
+
+// Tenant names the customer for whom the job runs. The tenants of a queue take turns.
+func Tenant(name string) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Tenant = name }
+}
+
+// ConcurrencyKey lets at most limit executions with this key run at once, over all jobs of the namespace.
+func ConcurrencyKey(key string, limit uint32) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.ConcurrencyKey, r.Job.ConcurrencyLimit = key, limit }
+}
+
+// Label adds a label, by which filters can find the job.
+func Label(key, value string) Option {
+	return func(r *pb.CreateJobRequest) {
+		if r.Job.Labels == nil {
+			r.Job.Labels = map[string]string{}
+		}
+		r.Job.Labels[key] = value
+	}
+}
+
+// Jitter delays each occurrence by a part of this duration, to spread the jobs that share a schedule.
+func Jitter(jitter time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Jitter = durationpb.New(jitter) }
+}
+
+// StartDeadline skips an occurrence that no worker has taken this long after its scheduled time.
+func StartDeadline(deadline time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.StartDeadline = durationpb.New(deadline) }
+}
+
+// Overlap decides what happens to an occurrence while the previous one is unfinished.
+func Overlap(policy pb.OverlapPolicy) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.Overlap = policy }
+}
+
+// CatchUp decides which missed occurrences run.
+func CatchUp(policy pb.CatchUpPolicy) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.CatchUp = policy }
+}
+
+// MaxRuns completes a recurring job after this many occurrences.
+func MaxRuns(runs uint32) Option {
+	return func(r *pb.CreateJobRequest) { r.Job.MaxRuns = runs }
+}
+
+// MaxBackoff bounds the delay between two attempts.
+func MaxBackoff(delay time.Duration) Option {
+	return func(r *pb.CreateJobRequest) { retryPolicy(r).MaxBackoff = durationpb.New(delay) }
+}
+
+// NonRetryable lists the classes of errors that are not retried; see [WithClass].
+func NonRetryable(classes ...string) Option {
+	return func(r *pb.CreateJobRequest) { retryPolicy(r).NonRetryableErrors = classes }
+}
+
+// retryPolicy returns the job's policy for an option to change. It is a copy, since jobs may share the original.
+func retryPolicy(r *pb.CreateJobRequest) *pb.RetryPolicy {
+	r.Job.Retry = cmp.Or(proto.CloneOf(r.Job.Retry), &pb.RetryPolicy{})
+	return r.Job.Retry
+}

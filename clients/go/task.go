@@ -1,0 +1,48 @@
+package raftsched
+
+import (
+	"context"
+	"slices"
+
+	pb "raftsched/raftschedv1"
+)
+
+// A Task ties a handler's name to the types of its payload and result, so that the compiler checks senders and workers
+// against one definition. It holds no function, so a sender need not import the worker's code.
+type Task[In, Out any] struct {
+	name    string
+	options []Option
+}
+
+// NewTask defines a task. The options apply to each of its jobs, before the options of that job.
+func NewTask[In, Out any](name string, options ...Option) Task[In, Out] {
+	return Task[In, Out]{name, slices.Clone(options)}
+}
+
+// Name returns the handler's name.
+func (t Task[In, Out]) Name() string { return t.name }
+
+// Handle registers the task's function; see [Handle]. [Worker.Queues] must list the queues of the task's jobs.
+func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
+	Handle(w, t.name, function)
+}
+
+// Create registers a job; see [Client.Create].
+func (t Task[In, Out]) Create(ctx context.Context, client *Client, payload In, options ...Option) (*pb.Job, error) {
+	return client.Create(ctx, t.name, payload, slices.Concat(t.options, options)...)
+}
+
+// Spec describes a job for [Client.CreateMany].
+func (t Task[In, Out]) Spec(payload In, options ...Option) JobSpec {
+	return JobSpec{Handler: t.name, Payload: payload, Options: slices.Concat(t.options, options)}
+}
+
+// Step describes a step for [Client.CreateWorkflow].
+func (t Task[In, Out]) Step(name string, payload In, dependsOn ...string) Step {
+	return Step{Name: name, Handler: t.name, Payload: payload, DependsOn: dependsOn, Options: slices.Clone(t.options)}
+}
+
+// Wait waits for the result of one of the task's jobs; see [WaitResult].
+func (t Task[In, Out]) Wait(ctx context.Context, client *Client, jobID uint64) (Out, error) {
+	return WaitResult[Out](ctx, client, jobID)
+}

@@ -1,0 +1,66 @@
+package raftsched
+
+import (
+	"encoding/json"
+	"reflect"
+	"testing"
+	"time"
+
+	pb "raftsched/raftschedv1"
+)
+
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %#v, want %#v", got, want)
+	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func reads[T any](t *testing.T, stored string, encoding pb.ResultEncoding, want T) {
+	t.Helper()
+	equal(t, must(decode[T](encoded{[]byte(stored), encoding})), want)
+}
+
+func TestValuesAreReadByTheirEncoding(t *testing.T) {
+	type name string
+	reads(t, `"a"`, asJSON, "a")
+	reads(t, `"a"`, asText, `"a"`)
+	reads(t, `"a"`, unspecified, `"a"`)
+	reads(t, `null`, asJSON, "null")
+	reads(t, `"-_8="`, asJSONBytes, []byte{0xfb, 0xff})
+	reads(t, `"aGk="`, asJSON, []byte(`"aGk="`))
+	reads(t, `123`, asText, name("123"))
+	reads(t, `123`, asText, 123)
+	reads(t, `123`, asText, any("123"))
+	reads(t, `[a`, asText, any("[a"))
+	reads(t, `[1]`, asText, any([]any{1.0}))
+	reads(t, `123`, asText, json.RawMessage("123"))
+	reads(t, `plain`, unspecified, any("plain"))
+	reads(t, `{"A":1}`, asText, struct{ A int }{1})
+	reads(t, `1970-01-01T00:00:00Z`, asText, time.Unix(0, 0).UTC())
+	reads(t, string(must(encodeForDedup[any]("123")).bytes), unspecified, any("123"))
+	equal(t, must(decodePayload[any]([]byte("123"), "text/plain")), any(123.0))
+	equal(t, must(decodePayload[string]([]byte(`"a"`), "Application/LD+JSON; v=1")), "a")
+}
+
+func TestOnlyBytesAreReadAsBase64(t *testing.T) {
+	type inner struct{ Digest, Text []byte }
+	type outer struct {
+		inner
+		Text  string
+		Parts map[string][]*[]byte `json:"p,omitempty"`
+		ID    uint64
+	}
+	data := []byte{0xfb, 0xff}
+	reads(t, `{"digest": "-_8=", "text": "-_8=", "p": {"-": ["-_8", "+/8=", null]}, "id": 9007199254740993, "x": 1}`, asJSON,
+		outer{inner{Digest: data}, "-_8=", map[string][]*[]byte{"-": {&data, &data, nil}}, 9007199254740993})
+	_, err := decode[outer](encoded{[]byte(`{"digest": "!"}`), asJSON})
+	equal(t, err != nil, true)
+}
