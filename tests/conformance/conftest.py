@@ -1,23 +1,57 @@
-"""Fixtures for the command of the suite's program in each language, and for a real node."""
+"""Fixtures for the command of the suite's program in each language, for fake nodes, and for a real node."""
 
-from collections.abc import Iterator
+import contextlib
+import functools
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 
 import pytest
 
 from raftsched.model import levels
 from tests.cluster.harness import Cluster
 from tests.conformance import builds
+from tests.conformance.running import running
+from tests.conformance.worker_cluster import SLOTS, StartCluster, WorkerCluster
 from tests.waiting import until
+
+_command = functools.cache(builds.command)
 
 
 @pytest.fixture(scope="session", params=builds.LANGUAGES)
-def worker(request: pytest.FixtureRequest) -> list[str]:
-    return [*builds.command(request.param), "worker"]
+def language(request: pytest.FixtureRequest) -> str:
+    return request.param
 
 
-@pytest.fixture(scope="session", params=builds.SDKS)
-def sdk(request: pytest.FixtureRequest) -> list[str]:
-    return builds.command(request.param)
+@pytest.fixture
+def sdk(language: str) -> list[str]:
+    return _command(language)
+
+
+@pytest.fixture
+def worker(sdk: list[str]) -> list[str]:
+    return [*sdk, "worker"]
+
+
+@pytest.fixture(scope="session")
+def programs() -> dict[str, list[str]]:
+    """The command of each language, for a scenario in which the languages work together."""
+    return {language: _command(language) for language in builds.LANGUAGES}
+
+
+@pytest.fixture
+def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
+    @contextlib.asynccontextmanager
+    async def connected(
+        nodes: int = 1, variables: dict[str, str] | None = None, **timing: int
+    ) -> AsyncIterator[WorkerCluster]:
+        async with WorkerCluster(nodes, **timing) as cluster:
+            cluster.cluster_id, cluster.gate = "ours", tmp_path / "gate"
+            async with running(worker, cluster.addresses, **variables or {}) as cluster.program:
+                await cluster.until(lambda: len(cluster.connections) == nodes)
+                await cluster.until(lambda: sum(one.credit for one in cluster.connections) >= SLOTS)
+                yield cluster
+
+    return connected
 
 
 @pytest.fixture(scope="session")

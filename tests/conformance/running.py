@@ -2,16 +2,22 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
 
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, eventually
+
+_MAX_LINE_BYTES = 1 << 20
 
 
 class Program:
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
+        self._log = log
         self.process = process
         self.lines: list[str] = []
         self._reader = asyncio.create_task(self._read())
@@ -20,6 +26,19 @@ class Program:
         assert self.process.stdout is not None
         async for line in self.process.stdout:
             self.lines.append(line.decode().strip())
+
+    def log(self) -> str:
+        """Returns what the program has written to stderr. It can be read until `running` ends."""
+        return self._log.read_text(errors="replace")
+
+    async def call(self, order: dict[str, object]) -> str:
+        """Sends one line to the command `calls`, and returns the line that it prints."""
+        assert self.process.stdin is not None
+        before = len(self.lines)
+        self.process.stdin.write(json.dumps(order).encode() + b"\n")
+        await eventually(lambda: len(self.lines) > before or self._reader.done(), "the call's outcome")
+        assert len(self.lines) > before, "the program has exited"
+        return self.lines[before]
 
     async def exit_code(self) -> int:
         """Waits until the program has exited and all its output has been read, and returns its exit code."""
@@ -30,19 +49,22 @@ class Program:
 
 @contextlib.asynccontextmanager
 async def running(command: Sequence[str], nodes: Sequence[str], **variables: str) -> AsyncIterator[Program]:
-    """Runs the program until the context exits. Its stderr goes to the test's, which pytest shows after a failure."""
+    """Runs the program until the context exits. Then copies its log to stderr, which pytest shows after a failure."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
     environment |= {"RAFTSCHED_NODES": ", ".join(nodes), **variables}
-    process = await asyncio.create_subprocess_exec(*command, env=environment, stdout=subprocess.PIPE)
-    program = Program(process)
-    try:
-        yield program
-    finally:
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                process.kill()
-        await program.exit_code()
-        print(*program.lines[-20:], sep="\n", file=sys.stderr)
+    with tempfile.NamedTemporaryFile() as log:
+        process = await asyncio.create_subprocess_exec(
+            *command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, limit=_MAX_LINE_BYTES
+        )
+        program = Program(process, Path(log.name))
+        try:
+            yield program
+        finally:
+            if process.returncode is None:
+                with contextlib.suppress(ProcessLookupError):
+                    process.kill()
+            await program.exit_code()
+            print(program.log(), *program.lines[-20:], sep="\n", file=sys.stderr)
 
 
 async def output(command: Sequence[str], nodes: Sequence[str], **variables: str) -> list[str]:

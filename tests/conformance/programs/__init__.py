@@ -13,6 +13,7 @@ log goes to stderr.
 | SLOTS | the concurrency; 0 leaves it to the SDK | 4 |
 | GRACE_MS | the grace period | 60000 |
 | STUCK_AFTER_MS | the time after which a stopped handler counts as stuck | the SDK's |
+| TYPED | makes `add` a task in Python, whose plain handlers decode nothing | off |
 
 | Handler | Payload | Behaviour |
 |---|---|---|
@@ -78,7 +79,7 @@ A "value" above and below is a JSON notation. The program converts it to and fro
 | text | a string | str | string | `text` |
 | bytes | a string of hex digits | bytes | []byte | `bytes` |
 | json | the value itself | Any | any | `json()` |
-| record | {"name": a string, "data": hex digits} | a dataclass | a struct with []byte | an object with a Uint8Array |
+| record | {"name": a string, "data": hex digits} | a dict | a struct with []byte | an object with a Uint8Array |
 
 The worker has three more handlers for each kind:
 

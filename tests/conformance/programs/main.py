@@ -1,29 +1,57 @@
 """The suite's program in Python."""
 
 import asyncio
+import base64
+import contextlib
+import json
 import os
 import sys
+import time
 from pathlib import Path
+from typing import Any
 
-from raftsched.client import Context, PermanentError, RaftschedError, RetryAfter, Snooze, Worker
+from raftsched.client import (
+    Client,
+    Context,
+    JobFailed,
+    JobSpec,
+    JobState,
+    Node,
+    PermanentError,
+    RaftschedError,
+    RetryAfter,
+    RetryPolicy,
+    Snooze,
+    SyncClient,
+    Worker,
+)
 
-app = Worker(queues=["conformance"], concurrency=4, grace=int(os.environ.get("GRACE_MS", "60000")) / 1000)
+QUEUE = os.environ.get("QUEUE", "conformance")
+HANDLERS = {}
 
 
 class Declined(Exception):
     __module__ = "app"
 
 
+class PaymentError(Exception):
+    pass
+
+
+class CardDeclined(PaymentError):
+    pass
+
+
 def say(*words: object) -> None:
     os.write(sys.stdout.fileno(), " ".join(map(str, words)).encode() + b"\n")
 
 
-def handler(function):
+def handler(function, name=""):
     async def announced(context: Context, payload: bytes) -> object:
         say("begin", context.execution_id)
         return await function(context, payload)
 
-    return app.handler(function.__name__)(announced)
+    HANDLERS[name or function.__name__] = announced
 
 
 @handler
@@ -59,7 +87,13 @@ async def hold(context: Context, payload: bytes) -> None:
 
 @handler
 async def fail(_context: Context, payload: bytes) -> None:
+    if payload == b"odd":
+        cause = Declined("declined")
+        cause.headers = {"authorization": "a-secret"}
+        raise RuntimeError("declined, and wrapped") from cause
     raise {
+        b"derived": CardDeclined("declined"),
+        b"leak": Declined(f"declined: {os.environ.get('RAFTSCHED_TOKEN')}"),
         b"plain": Declined("declined"),
         b"permanent": PermanentError("declined"),
         b"later": RetryAfter(90, "declined"),
@@ -95,9 +129,203 @@ async def once(context: Context, _payload: bytes) -> bytes:
     return claim.result
 
 
+@handler
+async def compute(_context: Context, payload: bytes) -> None:
+    await asyncio.sleep(0)
+    end_s = time.monotonic() + int(payload) / 1000
+    while time.monotonic() < end_s:
+        pass
+
+
+@handler
+async def block(_context: Context, payload: bytes) -> None:
+    block_until_exists(Path(payload.decode()))
+
+
+def block_until_exists(path: Path) -> None:
+    while not path.exists():
+        time.sleep(0.02)
+
+
+@handler
+async def hang(_context: Context, _payload: bytes) -> None:
+    while True:
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+
+@handler
+async def long(context: Context, _payload: bytes) -> int:
+    order = context.json()
+    stops = context.last_progress.value if context.last_progress else 0
+    if stops == order["stops"]:
+        return stops
+    context.progress(stops)
+    try:
+        await context.draining.wait()
+        say("draining", context.execution_id)
+        if order["then"] != "yield":
+            await asyncio.Event().wait()
+    except asyncio.CancelledError:
+        say("stopped", context.execution_id, context.stop_reason)
+        await asyncio.sleep(0.05)
+    context.progress(stops + 1)
+    if order["then"] == "return":
+        return stops + 1
+    raise {"yield": Snooze(0.001), "snooze": Snooze(60), "raise": PermanentError("stopped")}[order["then"]]
+
+
+@handler
+async def consume(_context: Context, payload: bytes) -> bytes:
+    assert type(payload) is bytes, "only bytes are safe from changes"
+    return payload
+
+
+def to_native(kind: str, value: Any) -> Any:
+    if kind == "record":
+        return value | {"data": base64.b64encode(bytes.fromhex(value["data"])).decode()}
+    return bytes.fromhex(value) if kind == "bytes" else value
+
+
+def to_notation(kind: str, stored: bytes) -> dict[str, Any]:
+    """Decodes what the SDK passes to a plain handler or returns to a plain client, which is always the stored bytes."""
+    if kind in ("bytes", "text"):
+        return {"value": stored.hex() if kind == "bytes" else stored.decode()}
+    value = json.loads(stored or b"null")
+    return {"value": value | {"data": base64.urlsafe_b64decode(value["data"]).hex()} if kind == "record" else value}
+
+
+def add_value_handlers(kind: str) -> None:
+    async def take(_context: Context, payload: bytes) -> object:
+        return to_notation(kind, payload)
+
+    async def give(context: Context, _payload: bytes) -> object:
+        return to_native(kind, context.json()["value"])
+
+    async def keep(context: Context, _payload: bytes) -> object:
+        order = context.json()
+        async with context.dedup(order["key"]) as claim:
+            if claim.done:
+                return to_notation(kind, claim.result)
+            claim.result = json.dumps(order["value"]) if kind == "json" else to_native(kind, order["value"])
+        return {"value": order["value"]}
+
+    for function in (take, give, keep):
+        handler(function, f"{function.__name__}.{kind}")
+
+
+def worker(*_unused: str) -> None:
+    options = {"grace": int(os.environ.get("GRACE_MS", "60000")) / 1000}
+    if slots := int(os.environ.get("SLOTS", "4")):
+        options["concurrency"] = slots
+    if "STUCK_AFTER_MS" in os.environ:
+        options["stuck_after"] = int(os.environ["STUCK_AFTER_MS"]) / 1000
+    app = Worker(queues=[QUEUE], **options)
+
+    @handler
+    async def register(_context: Context, _payload: bytes) -> str:
+        try:
+            app.handler("late")(HANDLERS["echo"])
+        except (RaftschedError, RuntimeError):
+            return "refused"
+        return "accepted"
+
+    if "TYPED" in os.environ:
+        del HANDLERS["add"]
+
+        @app.task(name="add", queue=QUEUE)
+        async def typed_add(a: int, b: int) -> dict[str, int]:
+            return {"sum": a + b}
+
+    for kind in ("text", "bytes", "json", "record"):
+        add_value_handlers(kind)
+    for name, function in HANDLERS.items():
+        app.handler(name)(function)
+    app.run()
+
+
+def create(name: str, timeout_ms: str) -> None:
+    with SyncClient(timeout_s=int(timeout_ms) / 1000) as client:
+        job = client.create("echo", name=name, cron="0 0 1 1 *")
+        say(job.id, client.get(job.id).name)
+
+
+def wait(job_id: str) -> None:
+    with SyncClient() as client:
+        say(client.wait_result(int(job_id)).decode())
+
+
+def list_jobs() -> None:
+    with SyncClient() as client:
+        for job in client.list():
+            say(job.id)
+
+
+def calls(timeout_ms: str) -> None:
+    with SyncClient(timeout_s=int(timeout_ms) / 1000) as client:
+        for order in map(json.loads, sys.stdin):
+            try:
+                if "send" in order:
+                    payload = to_native(order["kind"], order["value"])
+                    say(client.create(order["send"], queue=order["queue"], payload=payload).id)
+                else:
+                    say(json.dumps(to_notation(order["kind"], client.wait_result(int(order["read"])))))
+            except RaftschedError as error:
+                say_error(error)
+
+
+def misspell(where: str) -> None:
+    if where == "job":
+        with SyncClient() as client:
+            client.create("echo", colour="red")
+    else:
+        {"client": Client, "worker": Worker}[where](colour="red")
+    say("accepted")
+
+
+def tour(namespace: str) -> None:
+    with SyncClient(namespace=namespace) as client:
+        first = client.create("add", queue=QUEUE, payload={"a": 2, "b": 3}, request_id=namespace)
+        say("sum", json.loads(client.wait_result(first))["sum"])
+        again = client.create("add", queue=QUEUE, payload={"a": 2, "b": 3}, request_id=namespace)
+        say("same", json.dumps(again.id == first.id))
+
+        steps = [
+            Node("first", JobSpec("echo", payload="hi", queue=QUEUE)),
+            Node("second", JobSpec("follow", payload="first", queue=QUEUE), depends_on=["first"]),
+        ]
+        say("workflow", client.wait_result(client.create_workflow(steps).job_ids["second"]).decode())
+
+        twice = RetryPolicy(max_attempts=2, initial_backoff=0.001)
+        failing = client.create("fail", queue=QUEUE, payload="plain", retry=twice)
+        try:
+            client.wait_result(failing)
+        except JobFailed:
+            say("failed true", client.get(failing.id).last_run.attempt)
+
+        hourly = client.create("echo", queue=QUEUE, every=3600, run_timeout=60)
+        say("every", hourly.every.seconds, hourly.run_timeout.seconds)
+        say("paused", client.pause(hourly.id, "holiday").pause_note)
+        say("cancelled", json.dumps(client.cancel(hourly.id).state is JobState.CANCELLED))
+
+        client.create_many([JobSpec("later", delay=3600)] * 120)
+        say("listed", len(list(client.list(namespace=namespace, handler="later"))))
+        with contextlib.closing(client.watch()) as feed:
+            say("watched", json.dumps(next(feed).index > 0))
+        client.create("no handler")
+
+
+def say_error(error: RaftschedError) -> None:
+    say("error", error.reason, error.field or "")
+
+
+COMMANDS = {command.__name__: command for command in (worker, create, wait, calls, misspell, tour)} | {
+    "list": list_jobs
+}
+
 if __name__ == "__main__":
     try:
-        app.run()
+        COMMANDS[sys.argv[1]](*sys.argv[2:])
     except RaftschedError as error:
-        say("error", error.reason)
-        sys.exit(1)
+        say_error(error)
+        sys.exit(str(error))

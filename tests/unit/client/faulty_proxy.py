@@ -11,9 +11,11 @@ CHUNK_BYTES = 8 * 1024
 class FaultyProxy:
     """Forwards connections to `target` while its `async with` lasts."""
 
-    def __init__(self, target: str, *, cut_after_bytes: float = math.inf, connect_s: float = 0.0) -> None:
+    def __init__(
+        self, target: str, *, cut_after_bytes: float = math.inf, connect_s: float = 0.0, listen: str = "127.0.0.1:0"
+    ) -> None:
         """Each connection takes `connect_s` to establish, and is reset after `cut_after_bytes` towards the target."""
-        self.address = ""
+        self.address = listen
         self.connections = 0
         self.open_connections = 0
         self._port = int(target.rpartition(":")[2])
@@ -23,8 +25,9 @@ class FaultyProxy:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
-        self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        host, _, port = self.address.rpartition(":")
+        self._server = await asyncio.start_server(self._accept, host, int(port))
+        self.address = f"{host}:{self._server.sockets[0].getsockname()[1]}"
         return self
 
     async def __aexit__(self, *_: object) -> None:

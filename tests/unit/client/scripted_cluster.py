@@ -16,7 +16,7 @@ import grpc.aio
 from grpc_status import rpc_status
 
 from raftsched.api.calls.errors import status_of
-from raftsched.model.errors import WrongCluster
+from raftsched.model.errors import RaftschedError, WrongCluster
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.waiting import DEADLINE_S
 
@@ -137,6 +137,8 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
             self.received.append((kind, getattr(message, kind)))
             if kind == "hello" and self.cluster.refuse_hello:
                 await context.abort(grpc.StatusCode.INVALID_ARGUMENT, self.cluster.refuse_hello)
+            if kind == "hello" and self.cluster.hello_error:
+                await context.abort_with_status(rpc_status.to_status(status_of(self.cluster.hello_error)))
             if kind == "hello" and message.hello.cluster_id not in ("", self.cluster.cluster_id):
                 await context.abort_with_status(rpc_status.to_status(status_of(WrongCluster())))
             if not self.deaf:
@@ -165,6 +167,8 @@ class ScriptedCluster:
         self.answers = self.cancel_answers  # released name
         # If not empty, every Hello is rejected with this message.
         self.refuse_hello = ""
+        # If set, every Hello is rejected with this error, as by a real node.
+        self.hello_error: RaftschedError | None = None
         # A Hello that names a different cluster id is rejected.
         self.cluster_id = ""
         self.renewing = True

@@ -1,0 +1,85 @@
+"""Scripted fake nodes, with the suite's program as their worker."""
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from raftsched.v1 import worker_pb2
+from tests.conformance.running import Program
+from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
+
+SLOTS = 4
+
+
+class WorkerCluster(ScriptedCluster):
+    """Scripted nodes with one worker."""
+
+    program: Program
+    # The handler `hold` runs until this file exists.
+    gate: Path
+
+    def offer(self, handler: str, payload: bytes = b"", count: int = 1, **kind: Any) -> list[Entry]:
+        return self.add(handler, count, payload=payload, queue="conformance", **kind)
+
+    async def hold(self, count: int = 1, **kind: Any) -> list[Entry]:
+        """Offers executions that run until the file `gate` exists, and returns them once their handlers
+        have started.
+        """
+        entries = self.offer("hold", bytes(self.gate), count, **kind)
+        await self.until(lambda: all(map(self.begins, entries)))
+        return entries
+
+    def begins(self, entry: Entry) -> int:
+        return self.program.lines.count(f"begin {entry.id}")
+
+    async def stopped(self, entry: Entry, reason: str) -> None:
+        await self.until(lambda: f"stopped {entry.id} {reason}" in self.program.lines)
+
+    async def succeed_once(self, entries: list[Entry]) -> None:
+        await self.until(lambda: self.states(entries) == {"SUCCEEDED"} and all(map(self.begins, entries)))
+        assert [self.begins(entry) for entry in entries] == [1] * len(entries)
+
+    def lease_only_at(self, chosen: ScriptedNode | None) -> None:
+        for node in self.nodes:
+            node.idle = node is not chosen
+
+    def with_credit(self) -> Connection:
+        """Returns a stream that has unused credit, and stops all other nodes from leasing."""
+        connection = next(one for one in self.connections if one.credit > one.sent)
+        self.lease_only_at(connection.node)
+        return connection
+
+    def cancel(self, entry: Entry, reason: str = "REQUESTED", question: int = 0, token: int = 0) -> None:
+        order = worker_pb2.CancelExecution(
+            execution_id=entry.id, token=token or entry.token, question=question, reason=f"CANCEL_REASON_{reason}"
+        )
+        self.connections[0].send(cancel_execution=order)
+
+    async def has_begun(self, entry: Entry, token: int = 0) -> bool:
+        question = len(self.cancel_answers) + 1
+        self.cancel(entry, question=question, token=token)
+        await self.until(lambda: len(self.cancel_answers) == question)
+        assert self.cancel_answers[-1].question == question
+        return self.cancel_answers[-1].begun
+
+    async def heartbeats(self, count: int) -> None:
+        before = len(self.all_messages("heartbeat"))
+        await self.until(lambda: len(self.all_messages("heartbeat")) >= before + count)
+
+    def results(self) -> dict[int, bytes]:
+        found = {}
+        for lease in (lease for ack in self.all_messages("ack") for lease in ack.leases):
+            assert len(lease.started_ms) == len(lease.ended_ms) == len(lease.execution_ids)
+            found.update(zip(lease.execution_ids, lease.results or [b""] * len(lease.execution_ids), strict=True))
+        return found
+
+    async def failure_of(self, entry: Entry) -> worker_pb2.Failure:
+        await self.until(lambda: entry.id in self.failures())
+        return self.failures()[entry.id]
+
+    def failures(self) -> dict[int, worker_pb2.Failure]:
+        return {failure.execution_id: failure for fail in self.all_messages("fail") for failure in fail.failures}
+
+
+StartCluster = Callable[..., contextlib.AbstractAsyncContextManager[WorkerCluster]]
