@@ -15,6 +15,8 @@ from raftsched.v1 import job_pb2
 _SCALE_BITS = 32
 # The error class of an attempt that exceeded its run timeout, whether the cluster or the worker noticed it first.
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
+# The class of the snooze by which a stopping worker releases an execution whose handler it had to interrupt.
+SHUTDOWN_CLASS = "raftsched.Shutdown"
 
 
 def is_retryable(error_classes: Iterable[str], non_retryable: Collection[str]) -> bool:

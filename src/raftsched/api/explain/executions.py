@@ -73,7 +73,9 @@ def _awaiting_retry(
     can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.LEVEL_3
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
-        summary = f"{subject} was snoozed by its handler, and is due again {when}"
+        is_interrupted = any(latest.is_interrupted for latest in attempts_of(ctx.view, record)[-1:])
+        cause = "released by a worker that stopped" if is_interrupted else "snoozed by its handler"
+        summary = f"{subject} was {cause}, and is due again {when}"
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms
         )
@@ -112,7 +114,7 @@ def _cancelled(
 
 
 def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:
-    attempts = attempts_of(ctx.view, record)
+    attempts = [one for one in attempts_of(ctx.view, record) if not one.is_interrupted]
     return attempts[-1].error_class if attempts else ""
 
 

@@ -21,7 +21,7 @@ export function attempts(run) {
   const lengthMs = Math.max(...spans.flat()) - firstMs;
   /** @param {number} timeMs */
   const x = (timeMs) => `${((timeMs - firstMs) / (lengthMs || 1)) * 100}%`;
-  const lastFailure = all.findLast(({ error }) => error);
+  const lastFailure = all.findLast(({ error, outcome }) => error && outcome !== "SNOOZED");
   const lastOutput = all.findLast(({ output }) => output);
   return card(
     "Attempts",
@@ -50,6 +50,7 @@ export function attempts(run) {
             {},
             `Worker ${attempt.worker || "unknown"}`,
             attempt.token && [" · fencing token ", code(attempt.token)],
+            attempt.error_class === "raftsched.Shutdown" && " · released when the worker stopped, which is no failure",
           ),
           error &&
             h(

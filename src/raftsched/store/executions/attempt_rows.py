@@ -3,8 +3,10 @@
 import struct
 from dataclasses import dataclass
 
+from raftsched.model.retry import SHUTDOWN_CLASS
 from raftsched.store import rows
 from raftsched.store.rows import TEXT_LENGTH, pack_text
+from raftsched.v1 import execution_pb2
 
 # attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
 #   ended_ms u64; then the worker and the error's class, each as u16 length and utf-8; then the error, utf-8
@@ -65,6 +67,11 @@ class AttemptRow:
         number, outcome, leased_ms, started_ms, ended_ms = ATTEMPT.unpack_from(value)
         worker, error_class = texts
         return cls(number, outcome, leased_ms, started_ms, ended_ms, worker, error_class, value[at:].decode())
+
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether a stopping worker released the attempt in order, which is no failure."""
+        return self.outcome == execution_pb2.ATTEMPT_OUTCOME_SNOOZED and self.error_class == SHUTDOWN_CLASS
 
     def pack(self) -> bytes:
         head = ATTEMPT.pack(self.number, self.outcome, self.leased_ms, self.started_ms, self.ended_ms)

@@ -5,6 +5,7 @@ A successful attempt needs no record, because it is always the last attempt and 
 
 from collections.abc import Sequence
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
@@ -44,8 +45,19 @@ def record(
         error=attempt_rows.cut_error(error),
         token=token,
     )
+    if attempt.is_interrupted and context.level >= levels.LEVEL_4:
+        _make_room_among_interrupted(context, execution_key)
     context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
     drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
+
+
+def _make_room_among_interrupted(context: ApplyContext, execution_key: bytes) -> None:
+    """Deletes the oldest interrupted attempt of a full history, so that deployments do not push out the failures."""
+    recorded = list(shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key)))
+    tokens = [one.token for one in recorded if one.is_interrupted]
+    if tokens and len(recorded) == MAX_ATTEMPTS:
+        for table in (context.tables.attempts, context.tables.outputs):
+            context.writer.delete(table, keys.attempt(execution_key, tokens[-1]))
 
 
 def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, error_class: str) -> None:

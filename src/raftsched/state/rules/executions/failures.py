@@ -6,7 +6,7 @@ This is the reference path, which handles one execution at a time. failed_blocks
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftsched.model import suspicion
+from raftsched.model import levels, suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
 from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
@@ -19,6 +19,7 @@ from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
+from raftsched.store.executions import shared_attempts
 from raftsched.v1 import execution_pb2
 
 _STATUS = rows.EXECUTION_STATUS
@@ -115,7 +116,8 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     """Schedules a leased or running execution to run again after `retry_after_ms`.
 
     The caller has removed the execution from its lease block. A snooze does not count as a failed attempt. But once an
-    attempt has failed, `max_elapsed` applies, and a snooze past that limit makes the execution a dead letter.
+    attempt has failed, `max_elapsed` applies, and a snooze past that limit makes the execution a dead letter,
+    unless it only interrupts the attempt.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         _end_as_cancelled(context, execution_key, execution_row, failure)
@@ -127,7 +129,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
-    if is_too_late(profile, first_began_ms, retry_ms):
+    if is_too_late(profile, first_began_ms, retry_ms) and not _was_interrupted(context, execution_key):
         _make_dead_letter(
             context,
             execution_key,
@@ -215,7 +217,7 @@ def without_late(
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
         first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
-        if not is_too_late(profile, first_began_ms, context.now_ms):
+        if not is_too_late(profile, first_began_ms, context.now_ms) or _was_interrupted(context, execution_key):
             kept_keys.append(execution_key)
             kept.append(execution_row)
             continue
@@ -228,6 +230,17 @@ def without_late(
             _too_late_error(profile, _error_of(execution_row)),
         )
     return kept_keys, kept
+
+
+def _was_interrupted(context: ApplyContext, execution_key: bytes) -> bool:
+    """Whether a stopping worker released the latest attempt. Always false below level 4.
+
+    `max_elapsed` limits when an attempt starts. This attempt started in time, and the next lease only continues it.
+    """
+    if context.level < levels.LEVEL_4:
+        return False
+    latest = next(shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key)), None)
+    return latest is not None and latest.is_interrupted
 
 
 def _end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
