@@ -190,9 +190,12 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
     for cause, verb, found in (("is full", "Replay", "2 dead letters"), ("unknown domain", "Discard", "1 dead letter")):
         visitor.main.get_by_role("article").filter(has_text=cause).get_by_text(verb, exact=True).click()
         visitor.sees(f"Found {found}", within=visitor.dialog)
+        if verb == "Replay":
+            visitor.dialog.get_by_label("Start from").select_option(label="The last progress")
         visitor.confirm(f"{verb} them")
     until(lambda: all(shop.get(f"executions/{run}")["replayed_as"] for run in full), "both are replayed")
     until(lambda: shop.get(f"executions/{other}")["discarded"], "the other is discarded")
+    assert [one["keep_progress"] for one in shop.get("bulk-actions")["items"][:2]] == [False, True]
     until(lambda: len(shop.get(f"dead-letter?name_contains={name}")["items"]) == 2, "the replays have failed too")
     visitor.press("Discard all")
     visitor.confirm("Discard them")

@@ -362,6 +362,7 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
             token=token, executions=id_columns.pack_ids(ids), started_ms=times, ended_ms=times
         )
         block.results.extend(b"result of %d" % number for number in ids)
+        block.result_encodings = bytes(number % 3 for number in ids)
     for number in ids if outcome != "success" else ():
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
         failure.error, failure.permanent = "no such host", outcome == "permanent failure"

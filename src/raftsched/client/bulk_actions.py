@@ -85,6 +85,8 @@ class BulkAction:
     caller: Caller
     create_time: datetime
     end_time: datetime | None
+    # Whether each replay starts with the last progress of its dead letter.
+    keep_progress: bool = False
 
 
 def bulk_action_value(action: bulk_pb2.BulkAction) -> BulkAction:

@@ -248,6 +248,7 @@ class SyncClient:
     ensure_workflow = _blocking_for_many(Client.ensure_workflow, math.inf)
     apply = _blocking_for_many(Client.apply, math.inf)
     get_result = _blocking(Client.get_result)
+    get_value = _blocking(Client.get_value)
     put_calendar = _blocking(Client.put_calendar)
     get_calendar = _blocking(Client.get_calendar)
     calendars = _iterating(Client.calendars)
@@ -277,6 +278,14 @@ class SyncClient:
         return self._run(self._client.wait_result(job, timeout), timeout_s)
 
     wait_result.__doc__ = Client.wait_result.__doc__
+
+    def wait_value(
+        self, job: Job | Triggered | int | str, kind: type = object, *, timeout: float | timedelta | None = None
+    ) -> Any:
+        timeout_s = timeout_seconds(timeout)
+        return self._run(self._client.wait_value(job, kind, timeout=timeout), timeout_s)
+
+    wait_value.__doc__ = Client.wait_value.__doc__
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -24,10 +24,11 @@ from raftsched.state.results import Leased
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 
 # A worker leases a few thousand executions at most, so a message about more is a mistake or an attack.
 MAX_ITEMS = 10_000
+_ENCODINGS = frozenset(execution_pb2.ResultEncoding.values())
 MAX_HELD_TOKENS = 100_000
 # The most executions in one Ack, and in one Fail, command. The second is lower because a failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
@@ -93,6 +94,11 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
             raise ProtocolViolation(
                 f"has {len(completed.results)} values for {count} execution_ids", field=f"ack.leases[{number}].results"
             )
+        if len(completed.result_encodings) not in (0, len(completed.results)):
+            raise ProtocolViolation(
+                f"has {len(completed.result_encodings)} values for {len(completed.results)} results",
+                field=f"ack.leases[{number}].result_encodings",
+            )
         items = _check_items(items + count, "ack.leases")
         sizes = list(map(len, completed.results))
         fitting = completed
@@ -106,6 +112,7 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
             started_ms=pack_ids(fitting.started_ms[:]),
             ended_ms=pack_ids(fitting.ended_ms[:]),
             results=fitting.results,
+            result_encodings=_packed_encodings(fitting.result_encodings[:]),
         )
     if result_bytes > MAX_RESULT_BYTES:
         raise ProtocolViolation(
@@ -117,16 +124,24 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     return parts + in_parts(*fail_command(too_large)) if too_large.failures else parts
 
 
+def _packed_encodings(encodings: Sequence[int]) -> bytes:
+    """Returns one byte for each encoding. An encoding of a later release becomes UNSPECIFIED."""
+    return bytes(
+        encodings if _ENCODINGS.issuperset(encodings) else [one if one in _ENCODINGS else 0 for one in encodings]
+    )
+
+
 def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fail) -> worker_pb2.Completed:
     """Returns the executions whose results fit, and adds a failure to `too_large` for each other one."""
     fitting = worker_pb2.Completed(token=completed.token)
     columns = (completed.execution_ids, completed.started_ms, completed.ended_ms, completed.results)
-    for execution, started_ms, ended_ms, result in zip(*columns, strict=True):
+    for at, (execution, started_ms, ended_ms, result) in enumerate(zip(*columns, strict=True)):
         if len(result) <= RESULT_MAX_BYTES:
             fitting.execution_ids.append(execution)
             fitting.started_ms.append(started_ms)
             fitting.ended_ms.append(ended_ms)
             fitting.results.append(result)
+            fitting.result_encodings.extend(completed.result_encodings[at : at + 1])
         else:
             too_large.failures.add(
                 token=completed.token,
@@ -244,6 +259,7 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
                 started_ms=block.started_ms[column],
                 ended_ms=block.ended_ms[column],
                 results=block.results[first:last],
+                result_encodings=block.result_encodings[first:last],
             )
             parts.append((part, filled + last - first))
     for first in range(0, len(command.fail.failures), at_once):

@@ -127,7 +127,9 @@ _SESSION_OPEN, _SESSION_DRAINING = 1, 2
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
 
-# results: execution -> the result that its handler returned; absent if that is empty
+# results: (execution, encoding u8) -> the result that its handler returned. An execution has at most one row.
+#   The encoding is a raftsched.v1.ResultEncoding. If it is unspecified, as always below level 4, the key is the
+#   execution alone, and an empty result has no row.
 
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")

@@ -9,7 +9,7 @@ from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop
 from raftsched.state.scheduler import lanes
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 from tests.sim.actors import handlers, worker
 from tests.sim.actors.worker_state import Result, report_message
 from tests.sim.world.timeline import MILLISECOND_US
@@ -28,6 +28,7 @@ def _joined_report(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
     by_token: dict[int, worker_pb2.Completed] = {}
     for one in message.ack.leases:
         one.results[:] = one.results[:] or [b""]
+        one.result_encodings[:] = one.result_encodings[:] or [execution_pb2.RESULT_ENCODING_UNSPECIFIED]
         by_token.setdefault(one.token, worker_pb2.Completed()).MergeFrom(one)
     ack = worker_pb2.Ack(sequence=sequence, leases=by_token.values())
     return worker_pb2.WorkerMessage(ack=ack) if by_token else message

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 from tests.checker import Run
 from tests.sim.world.network import Connection
 from tests.sim.world.node import SimNode
@@ -83,6 +83,16 @@ class Stream:
     sequence: int = 0
 
 
+def encoding_of(execution: int) -> execution_pb2.ResultEncoding:
+    """Returns the encoding that workers give this execution's result. Neighbours differ, so a mix-up is noticed."""
+    encodings = (
+        execution_pb2.RESULT_ENCODING_UNSPECIFIED,
+        execution_pb2.RESULT_ENCODING_BYTES,
+        execution_pb2.RESULT_ENCODING_TEXT,
+    )
+    return encodings[execution % len(encodings)]
+
+
 def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessage:
     """Builds an Ack for a batch of successes, or a Fail for a batch of failures and snoozes."""
     message = worker_pb2.WorkerMessage()
@@ -96,6 +106,7 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 started_ms=[max(0, leased.worker_started_ms)],
                 ended_ms=[max(0, result.ended_ms)],
                 results=[result.returned.encode()] if result.returned else [],
+                result_encodings=[encoding_of(leased.execution)] if result.returned else [],
             )
     else:
         message.fail.sequence = sequence

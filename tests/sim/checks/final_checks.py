@@ -15,6 +15,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.checker import Report, Run, check
 from tests.sim.actors.specs import MINUTE_MS, decoded
+from tests.sim.actors.worker_state import encoding_of
 from tests.sim.checks import dependencies
 from tests.sim.checks.accounting import OVER, Account
 from tests.sim.checks.due_times import TRIGGERED_AHEAD_MS, early_ms, late_ms
@@ -338,7 +339,13 @@ def _check_confirmed(
 
 def _check_results(ledger: Ledger, view: StateView) -> None:
     """Checks that each result is stored as long as its execution exists, and equals the value that was read."""
-    kept = {keys.unpack_id(key): value.decode() for key, value in view.table("results")}
+    kept: dict[int, str] = {}
+    for key, value in view.table("results"):
+        execution, encoding = keys.unpack_id(key[: keys.ID_BYTES]), int.from_bytes(key[keys.ID_BYTES :])
+        # A result that was stored below level 4 has no encoding.
+        if execution in kept or encoding not in (0, encoding_of(execution)):
+            raise Violation(f"execution {execution} has a second result, or the wrong encoding {encoding}")
+        kept[execution] = value.decode()
     for execution in view.executions():
         confirmed = ledger.results.get(execution)
         if confirmed is not None and kept.get(execution, "") != confirmed:

@@ -160,6 +160,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        if action.keep_progress:
+            await require_level(levels.LEVEL_4, self._gate, context, "action.keep_progress")
         await require_level(levels.LEVEL_2, self._gate, context)
         with self._core.store.read() as view:
             # Check for a retry before resolving the filter, since the names in it may no longer exist.
@@ -302,6 +304,8 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     check_text(action.note, limits.PAUSE_NOTE_MAX_LENGTH, "action.note")
     if action.note and action.kind != bulk_pb2.BULK_KIND_PAUSE_JOBS:
         raise InvalidField("is only for PAUSE_JOBS", field="action.note")
+    if action.keep_progress and action.kind != bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
+        raise InvalidField("is only for REPLAY_DEAD_LETTERS", field="action.keep_progress")
     return action
 
 

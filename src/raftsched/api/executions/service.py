@@ -116,8 +116,10 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         check_id(request.execution_id, "execution_id")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
-            result = get_result(view, request.execution_id)
-            return execution_pb2.GetResultResponse(result=result, index=_index(view))
+            result, encoding = get_result(view, request.execution_id)
+            return execution_pb2.GetResultResponse(
+                result=result, encoding=execution_pb2.ResultEncoding.Name(encoding), index=_index(view)
+            )
 
     async def ListOccurrences(
         self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext
@@ -226,9 +228,10 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
-        command = command_pb2.Command(
-            replay_dead_letters=command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(ids))
-        )
+        if request.keep_progress:
+            await require_level(levels.LEVEL_4, self._gate, context, "keep_progress")
+        replay = command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(ids), keep_progress=request.keep_progress)
+        command = command_pb2.Command(replay_dead_letters=replay)
         replayed = await self._gate.submit(command, context, ops=len(ids))
         assert isinstance(replayed, Replayed)
         return execution_pb2.ReplayDeadLettersResponse(

@@ -6,7 +6,7 @@ A dead letter cannot be replayed once it has been discarded or replayed, or once
 from raftsched.api.explain.context import ExplainContext
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.executions import ExecutionRecord, get_execution
+from raftsched.state.queries.executions import ExecutionRecord, get_execution, last_progress
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.steps import take
 from raftsched.store import rows
@@ -29,6 +29,8 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[st
     if _is_cancelled_or_gone(ctx, row.job):
         remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
+    if level_of(ctx.view) >= levels.LEVEL_4 and last_progress(ctx.view, record.id) is not None:
+        return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
     if record.failure is None or level_of(ctx.view) < levels.LEVEL_2:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"

@@ -31,6 +31,8 @@ from raftsched.model.phrases import counted
 # Even without --wait, the command waits this long, since most actions finish by then.
 SHORT_WAIT_S = 2.0
 
+# The options of a command that its bulk action takes too.
+_ACTION_SETTINGS = ("note", "keep_progress")
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
 _NAMED_BY = {
     "job": "either the job's id or its name",
@@ -96,7 +98,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 return
             with connection.client() as client:
                 where = _similar_failures_filter(client, like, where) if like else where
-                _run_bulk_action(connection, client, kind, where, mode, named.get("note", ""))
+                settings = {name: named[name] for name in _ACTION_SETTINGS if name in named}
+                _run_bulk_action(connection, client, kind, where, mode, settings)
 
         command = connects(choose)
         for option in reversed((_LIKE, *_OPTIONS) if noun == "dead letter" else _OPTIONS):
@@ -116,7 +119,12 @@ def _similar_failures_filter(client: SyncClient, execution_id: int, where: dict[
 
 
 def _run_bulk_action(
-    connection: Connection, client: SyncClient, kind: BulkKind, where: dict[str, Any], mode: _BulkOptions, note: str
+    connection: Connection,
+    client: SyncClient,
+    kind: BulkKind,
+    where: dict[str, Any],
+    mode: _BulkOptions,
+    settings: dict[str, Any],
 ) -> None:
     verb, _, noun = WORDS[kind]
     preview = client.preview_bulk_action(kind, all=mode.takes_all, **where)
@@ -132,7 +140,7 @@ def _run_bulk_action(
         if preview.count and not mode.yes:
             _confirm(connection, change)
         action = client.create_bulk_action(
-            kind, all=mode.takes_all, preview=preview, note=note, request_id=mode.request_id, **where
+            kind, all=mode.takes_all, preview=preview, request_id=mode.request_id, **settings, **where
         )
         if mode.wait:
             report(connection, follow(connection, client, action))

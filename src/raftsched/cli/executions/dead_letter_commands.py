@@ -27,9 +27,15 @@ def dead_letter() -> None:
 
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
+@click.option("--keep-progress", is_flag=True, help="Continue from the last progress of each dead letter.")
 @connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
 def replay(
-    connection: Connection, execution_ids: tuple[int, ...], namespace: str, request_id: str | None, wait: bool
+    connection: Connection,
+    execution_ids: tuple[int, ...],
+    namespace: str,
+    request_id: str | None,
+    wait: bool,
+    keep_progress: bool,
 ) -> None:
     """Run dead letters again.
 
@@ -57,9 +63,10 @@ def replay(
     with connection.client() as client:
         if not execution_ids:
             dead_letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
-            pairs, refused = _replay_each(client, dead_letters)
+            pairs, refused = _replay_each(client, dead_letters, keep_progress=keep_progress)
         else:
-            pairs = list(zip(execution_ids, client.replay(execution_ids, request_id=request_id), strict=True))
+            replays = client.replay(execution_ids, keep_progress=keep_progress, request_id=request_id)
+            pairs = list(zip(execution_ids, replays, strict=True))
     document: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
     if refused:
         document["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
@@ -76,7 +83,9 @@ def replay(
         raise SystemExit(ERROR)
 
 
-def _replay_each(client: SyncClient, dead_letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
+def _replay_each(
+    client: SyncClient, dead_letters: Sequence[Execution], *, keep_progress: bool
+) -> tuple[list[tuple[int, int]], dict[int, str]]:
     """Replays dead letters in batches. Returns the (old id, new id) pairs, and the reason for each refused id.
 
     The cluster replays a batch atomically, so one refusal fails the whole batch. The batch is then retried without the
@@ -89,7 +98,7 @@ def _replay_each(client: SyncClient, dead_letters: Sequence[Execution]) -> tuple
     while waiting:
         batch = waiting[:BATCH_REPLAYS]
         try:
-            pairs += zip(batch, client.replay(batch), strict=True)
+            pairs += zip(batch, client.replay(batch, keep_progress=keep_progress), strict=True)
             waiting = waiting[len(batch) :]
         except RaftschedError as error:
             number = int(error.metadata.get("execution", "0"))

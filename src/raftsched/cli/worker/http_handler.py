@@ -14,7 +14,8 @@ import aiohttp
 from raftsched import masking
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
-from raftsched.client.messages.results import MAX_RESULT_BYTES
+from raftsched.client.messages.results import MAX_RESULT_BYTES, JsonResult
+from raftsched.model.content_types import is_json
 from raftsched.model.http_responses import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
 from raftsched.version import VERSION
 
@@ -78,7 +79,8 @@ class HttpHandler:
             raise ReportedFailure(_report_of(response, body))
         if len(body) > MAX_RESULT_BYTES:
             log.warning("the result keeps only the first %d bytes of the response", MAX_RESULT_BYTES)
-        return body[:MAX_RESULT_BYTES]
+            return body[:MAX_RESULT_BYTES]
+        return JsonResult(body) if body and is_json(response.content_type) else body
 
 
 def _cause(error: aiohttp.ClientError) -> str:

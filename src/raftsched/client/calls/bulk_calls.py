@@ -43,6 +43,7 @@ class BulkCalls(ClientPart):
         all: bool = False,
         preview: BulkPreview | None = None,
         note: str = "",
+        keep_progress: bool = False,
         request_id: str | None = None,
         **where: Any,
     ) -> BulkAction:
@@ -54,9 +55,10 @@ class BulkCalls(ClientPart):
             preview: The result of `preview_bulk_action`. The action then skips items created after the preview, and
                 measures its progress against the preview's count.
             note: For PAUSE_JOBS, the note to set on the paused jobs.
+            keep_progress: For REPLAY_DEAD_LETTERS, starts each replay with the last progress of its dead letter.
             where: The keywords of JobFilter or ExecutionFilter, depending on `kind`. An empty value is rejected.
         """
-        action = self._bulk_action(kind, where, all=all, note=note)
+        action = self._bulk_action(kind, where, all=all, note=note, keep_progress=keep_progress)
         if preview is not None:
             require(preview, BulkPreview, "preview")
             action.newest_id, action.expected = preview.newest_id, preview.count

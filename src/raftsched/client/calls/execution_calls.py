@@ -104,8 +104,12 @@ class ExecutionCalls(ClientPart):
         )
         return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
-    async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:
+    async def replay(
+        self, execution_ids: Iterable[int], *, keep_progress: bool = False, request_id: str | None = None
+    ) -> Sequence[int]:
         """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
+
+        With `keep_progress`, each starts with the last progress of its dead letter. That needs cluster level 4.
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.
@@ -114,7 +118,11 @@ class ExecutionCalls(ClientPart):
         old = [*execution_ids]
         new: list[int] = []
         for first in range(0, len(old), BATCH_REPLAYS):
-            request = build(execution_pb2.ReplayDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
+            request = build(
+                execution_pb2.ReplayDeadLettersRequest,
+                keep_progress=keep_progress,
+                request_id=f"{key}/{first // BATCH_REPLAYS}",
+            )
             with counted_from(first):
                 extend(request, "execution_ids", old[first : first + BATCH_REPLAYS])
                 response = await self._mutate(lambda stubs: stubs.executions.ReplayDeadLetters, request)

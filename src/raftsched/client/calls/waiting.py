@@ -3,11 +3,12 @@
 import math
 from contextlib import suppress
 from datetime import timedelta
-from typing import Protocol
+from typing import Any, Protocol
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobFailed, JobNotFound, NoResult, WaitTimeout
 from raftsched.client.messages.fields import as_span
+from raftsched.client.messages.results import decoder_of
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
 
@@ -26,11 +27,11 @@ class _Reads(Protocol):
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
-    async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
+    async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
 
 
 class WaitCalls(ClientPart):
-    """The `wait_result` method of Client."""
+    """The `wait_result` and `wait_value` methods of Client."""
 
     async def wait_result(
         self: _Reads,
@@ -47,21 +48,40 @@ class WaitCalls(ClientPart):
                 execution, or for its first if it has not run yet.
             timeout: A timedelta or a number of seconds. Default: no limit.
         """
-        timeout_s, advice = timeout_seconds(timeout), ""
-        if (local := stand_in.current) is not None:
-            timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
-        watch = _Watch(self, job)
-        began_s = blocking.now_s()
-        try:
-            async with blocking.timeout(timeout_s + LAST_POLL_S):
-                while (result := await watch.poll()) is None:
-                    waited_s = blocking.now_s() - began_s
-                    if waited_s >= timeout_s:
-                        raise TimeoutError
-                    await blocking.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
-        except TimeoutError:
-            raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
-        return result
+        return bytes(await wait_encoded_result(self, job, timeout))
+
+    async def wait_value(
+        self: _Reads,
+        job: Job | Triggered | int | str,
+        kind: type = object,
+        *,
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109
+    ) -> Any:
+        """Waits like `wait_result`, and decodes the result like `get_value`."""
+        return decoder_of(kind)(await wait_encoded_result(self, job, timeout))
+
+
+async def wait_encoded_result(
+    client: _Reads,
+    job: Job | Triggered | int | str,
+    timeout: float | timedelta | None,  # noqa: ASYNC109
+) -> bytes:
+    """Like `Client.wait_result`, but the result keeps its encoding."""
+    timeout_s, advice = timeout_seconds(timeout), ""
+    if (local := stand_in.current) is not None:
+        timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
+    watch = _Watch(client, job)
+    began_s = blocking.now_s()
+    try:
+        async with blocking.timeout(timeout_s + LAST_POLL_S):
+            while (result := await watch.poll()) is None:
+                waited_s = blocking.now_s() - began_s
+                if waited_s >= timeout_s:
+                    raise TimeoutError
+                await blocking.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
+    except TimeoutError:
+        raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
+    return result
 
 
 def never_runs(job: Job) -> bool:
@@ -114,18 +134,18 @@ class _Watch:
                     raise JobFailed(f"{self.seen} and has not run", metadata={"state": job.state})
                 return None
             if job.state is JobState.SUCCEEDED:
-                return await self._client.get_result(job.last_execution_id)
+                return await self._client._encoded_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
             # The result is requested before the execution's state. A short handler has often finished by now, and the
             # call to `get_execution` is then saved.
             with suppress(NoResult):
-                return await self._client.get_result(self._execution_id, linearizable=True)
+                return await self._client._encoded_result(self._execution_id, linearizable=True)
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
         if execution.wait_reason:
             self.seen += f"; {execution.wait_reason}"
         if execution.state is ExecutionState.SUCCEEDED:
-            return await self._client.get_result(execution.id)
+            return await self._client._encoded_result(execution.id)
         if execution.replayed_as is not None:
             self._execution_id = execution.replayed_as
             return await self.poll()

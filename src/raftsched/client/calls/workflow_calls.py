@@ -3,11 +3,13 @@
 from collections.abc import AsyncIterator, Iterable
 from datetime import datetime
 from functools import partial
+from typing import Any
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, set_time, time_value, within
 from raftsched.client.messages.names import key_fields
+from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport.delays import create_on_any_release
 from raftsched.client.values import Node, NodeState, Workflow
 from raftsched.client.workflow_values import (
@@ -172,6 +174,17 @@ class WorkflowCalls(ClientPart):
 
         Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
         """
+        return bytes(await self._encoded_result(execution_id, linearizable=linearizable))
+
+    async def get_value(self, execution_id: int, kind: type = object, *, linearizable: bool = False) -> Any:
+        """Like `get_result`, but returns what the handler returned: None, bytes, a str or a JSON value.
+
+        With `str` or `bytes` as `kind`, returns that type, or raises InvalidField. That also avoids a guess for a
+        result without an encoding, as releases before 0.4.0 wrote it.
+        """
+        return decoder_of(kind)(await self._encoded_result(execution_id, linearizable=linearizable))
+
+    async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
         request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
         response = await self._call(lambda stubs: stubs.executions.GetResult, request)
-        return response.result
+        return with_encoding(response.result, response.encoding)

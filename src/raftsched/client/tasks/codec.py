@@ -7,6 +7,7 @@ nested object. Whatever is encoded is also decoded at once, and refused unless t
 import inspect
 import typing
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, NoReturn
 
@@ -23,7 +24,15 @@ from pydantic_core import PydanticSerializationError, SchemaError, core_schema
 from raftsched.client.context import Context
 from raftsched.client.errors import FieldViolation, InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
-from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result, reject_unevaluated
+from raftsched.client.messages.results import (
+    BytesResult,
+    JsonBytesResult,
+    JsonResult,
+    TextResult,
+    decoder_of,
+    encode_result,
+    reject_unevaluated,
+)
 from raftsched.client.messages.task_payloads import RepeatRules, TaskPayload
 from raftsched.client.tasks.differences import differences
 from raftsched.client.tasks.json_type import JsonType, ValueChanged
@@ -129,19 +138,41 @@ class Codec:
         if result is None and self._may_return_none:
             return None
         encoded = self._result.encode_unchanged(result) or self._encode_coerced(result)
-        return encoded if len(encoded) <= MAX_RESULT_BYTES else encode_result(encoded, f"{self._name} returned")
+        is_bytes = self._result.is_base64(encoded)
+        return encode_result(JsonBytesResult(encoded) if is_bytes else JsonResult(encoded), f"{self._name} returned")
 
     def decode_result(self, result: bytes) -> Any:
-        """Decodes a result.
+        """Decodes a result. A plain handler in any language may have written it, as raw text or bytes.
 
         Raises InvalidField if it does not match the return annotation, for example because another version of the task
         produced it.
         """
+        is_raw = isinstance(result, TextResult | BytesResult)
+        if is_raw and not self._takes_as_json(result):
+            with suppress(ValidationError):
+                return self._result.validate(decoder_of(object)(result), strict=True)
         try:
             return self._result.read(result or b"null")
         except ValidationError as error:
+            if is_raw or error.errors()[0]["type"] == "json_invalid":
+                # Pydantic would read a string that is given for bytes as base64.
+                value = bytes(result) if self._result.has_bytes else _text_or_bytes(result)
+                with suppress(ValidationError):
+                    return self._result.validate(value)
             description = _describe(_violations(error, "result"))
             raise InvalidField(f"{description}; {self._name} has another result type here", field="result") from None
+
+    def _takes_as_json(self, result: bytes) -> bool:
+        """Whether a raw result is JSON that its handler has serialized itself, and that fits the annotation.
+
+        Text counts only if it is an object or an array, since the text "12" would otherwise become a number.
+        """
+        if isinstance(result, TextResult) and not result.lstrip().startswith((b"{", b"[")):
+            return False
+        try:
+            return not isinstance(self._result.read(result), bytes)
+        except ValidationError:
+            return False
 
     def _encode_coerced(self, result: object) -> bytes:
         """Coerces a result to the annotated type, such as a dict to a dataclass, and returns its JSON.
@@ -171,6 +202,13 @@ class Codec:
                 f"{self._name} needs a type that can travel as JSON, such as a dataclass or an id: {why}", field=field
             ) from None
         return adapter
+
+
+def _text_or_bytes(result: bytes) -> str | bytes:
+    try:
+        return result.decode()
+    except UnicodeDecodeError:
+        return bytes(result)
 
 
 def _hints(function: Callable[..., Any], name: str) -> dict[str, Any]:

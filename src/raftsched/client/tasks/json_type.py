@@ -62,6 +62,7 @@ class JsonType:
         if BaseModel in layout.classes:
             self.read = partial(_without_bare_models, self.read)
         self._write = adapter.serializer.to_json
+        self.has_bytes = "bytes" in layout.kinds
         self._may_have_sets = not layout.kinds.isdisjoint(_SET_KINDS)
         # Validation turns an `Iterable` into an iterator, which is empty once it has been written.
         self._has_iterators = "generator" in layout.kinds
@@ -100,6 +101,14 @@ class JsonType:
     def encode_coerced(self, value: object) -> bytes:
         """Coerces a value to the type, and returns its JSON."""
         return self._encode(list(value) if isinstance(value, Iterator) else value, strict=False)[0]
+
+    def is_base64(self, encoded: bytes) -> bool:
+        """Whether this JSON stands for bytes, and is their base64. A custom serializer may write another form."""
+        if not self.has_bytes or not encoded.startswith(b'"'):
+            return False
+        value = self.read(encoded)
+        url_safe = encoded.replace(b"+", b"-").replace(b"/", b"_")
+        return isinstance(value, bytes) and to_json(value, bytes_mode="base64") == url_safe
 
     def unknown_fields(self, encoded: bytes, decoded: object) -> list[Path]:
         """Returns the paths of the keys in `encoded` that were dropped when it was decoded to `decoded`."""

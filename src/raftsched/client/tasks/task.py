@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from raftsched.client.async_client import Client
+from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import InvalidField, JobNotFound
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import comparers
@@ -196,7 +197,7 @@ class Sent(Generic[R_co]):
 
     def _waiting(self, timeout: float | timedelta | None) -> Callable[[Client], Coroutine[Any, Any, bytes]]:
         job_id, handler = self.job_id, self._task.name
-        return lambda client: Client.wait_result(cast("Client", _OneTasksClient(client, handler)), job_id, timeout)
+        return lambda client: wait_encoded_result(cast("Client", _OneTasksClient(client, handler)), job_id, timeout)
 
 
 class _OneTasksClient:

@@ -77,6 +77,8 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.AlertChannel.health": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.AlertChannel.secret_file": NewField("0.3.0"),
     "raftsched.v1.BulkAction.due_jobs": NewField("0.3.0"),
+    "raftsched.v1.BulkAction.keep_progress": NewField("0.4.0"),
+    "raftsched.v1.ReplayDeadLettersRequest.keep_progress": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.replace": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.overlap": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.reinstate": NewField("0.4.0", is_droppable_if_false=True),

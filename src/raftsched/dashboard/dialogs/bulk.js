@@ -8,6 +8,7 @@ import { plural, sentence, words } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { action } from "../ui/action.js";
 import { openDialog } from "../ui/dialog.js";
+import { field } from "../ui/fields.js";
 import { code, facts, notice } from "../ui/layout.js";
 import { noteField } from "./pause.js";
 
@@ -59,7 +60,8 @@ export function bulkAction(label, kind, selection, about) {
 async function openBulkDialog(kind, selection, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
-  const form = { note: "" };
+  const form = { note: "", start: "" };
+  const settings = () => ({ note: form.note, keep_progress: form.start === "progress" });
   /** @type {import("../api/readings.js").Reading<Counted>} */
   const counted = { pending: true, readMs: 0 };
   const body = () => [
@@ -77,6 +79,8 @@ async function openBulkDialog(kind, selection, about) {
           ),
     ),
     kind === "PAUSE_JOBS" && noteField(form),
+    kind === "REPLAY_DEAD_LETTERS" &&
+      field("Start from", form, "start", { choices: { "": "The beginning", progress: "The last progress" } }),
   ];
   const signal = openDialog({
     title: `${verb} ${noun}s`,
@@ -84,7 +88,7 @@ async function openBulkDialog(kind, selection, about) {
     final,
     body,
     ready: () => !counted.pending && !!counted.data?.expected,
-    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...form }),
+    submit: () => change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }),
   });
   try {
     for (let cursor = ""; counted.pending; redraw()) {

@@ -88,13 +88,15 @@ function actions(run, job) {
   }
   const isUnresolved = status === "DEAD_LETTER" && !run.replayed_as && !run.discarded;
   const hasOwnPayload = job && dataOf(run, "payload")?.text !== dataOf(job, "payload")?.text;
-  async function replay() {
-    const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids });
+  /** @param {boolean} keep_progress */
+  async function replay(keep_progress) {
+    const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, keep_progress });
     showToast(`Replayed ${name}.`);
     navigate(`runs/${new_execution_ids[0]}`);
   }
   return [
-    isUnresolved && action("Replay", "ReplayDeadLetters", replay, { variant: "primary" }),
+    isUnresolved && action("Replay", "ReplayDeadLetters", () => replay(false), { variant: "primary" }),
+    isUnresolved && run.progress && action("Replay from its progress", "ReplayDeadLetters", () => replay(true)),
     job &&
       job.status !== "CANCELLED" &&
       action(

@@ -23,7 +23,7 @@ export function progress({ progress: reported, status }) {
       count ? h("strong", {}, count.join(" of ")) : text && block(visible(text)),
       isCount && total > 0 && meter("Progress", value / total, appearance(status).tone),
       message && h("p", {}, visible(message)),
-      h("p.detail", {}, `Reported by attempt ${attempt}, `, at(report_time)),
+      h("p.detail", {}, attempt ? `Reported by attempt ${attempt}, ` : "Kept from the dead letter, ", at(report_time)),
     ),
   );
 }

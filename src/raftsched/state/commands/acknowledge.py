@@ -7,10 +7,10 @@ one `Group`. Reports of failures are applied in fail.py.
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, compress, repeat
-from operator import sub
+from operator import add, sub
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
@@ -33,6 +33,8 @@ MAX_EXECUTIONS = 20_000
 # arrived after the Ack.
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
+# What follows the execution in the key of a result, by encoding; see store/rows.py.
+_KEY_SUFFIXES = (b"", *(bytes((encoding,)) for encoding in range(1, 256)))
 
 # Applies a report to executions that share a status and have the right token. Returns False if that status makes the
 # report stale.
@@ -41,6 +43,7 @@ Transition = Callable[[int, Sequence[Group]], bool]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
+    has_encodings = context.level >= levels.LEVEL_4
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
         check_column(block.executions, f"{field}.executions")
@@ -49,6 +52,8 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
         if block.results:
             _check_results(block.results, f"{field}.results", count)
+        if has_encodings and len(block.result_encodings) not in (0, len(block.results)):
+            raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
     stale: list[int] = []
     for block in command.blocks:
@@ -61,6 +66,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
             positions: _BlockPositions = positions,
             times: bytes = times,
             results: Sequence[bytes] = block.results,
+            encodings: bytes = block.result_encodings if has_encodings else b"",
         ) -> bool:
             after = SUCCEED.get(status)
             if after is None:
@@ -71,7 +77,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
             context.executions.put_groups(ended, ended_by_ms=context.now_ms)
             _end_lease(context, leased)
             if results:
-                _store_results(context, groups.numbers(leased), positions.pick(_ids(leased), results[:]))
+                _store_results(context, leased, positions, results[:], encodings)
             event_counters.succeeded(context, ended)
             completions.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
             return True
@@ -167,9 +173,26 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
         )
 
 
-def _store_results(context: ApplyContext, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
-    if kept := list(filter(None, results)):
-        context.writer.put_many(context.tables.results, list(compress(execution_keys, results)), kept)
+def _store_results(
+    context: ApplyContext,
+    leased: Sequence[Group],
+    positions: "_BlockPositions",
+    results: Sequence[bytes],
+    encodings: bytes,
+) -> None:
+    """Stores the results of these executions. `results` and any `encodings` are parallel to the block."""
+    ids = _ids(leased)
+    row_keys: Iterable[bytes] = groups.numbers(leased)
+    results = has_row = positions.pick(ids, results)
+    if encodings:
+        if encodings.count(encodings[0]) == len(encodings):
+            suffixes: Sequence[bytes] = [_KEY_SUFFIXES[encodings[0]]] * len(ids)
+        else:
+            suffixes = positions.pick(ids, [_KEY_SUFFIXES[one] for one in encodings])
+        row_keys = map(add, row_keys, suffixes)
+        has_row = [result or suffix for result, suffix in zip(results, suffixes, strict=True)]
+    if kept := list(compress(results, has_row)):
+        context.writer.put_many(context.tables.results, list(compress(row_keys, has_row)), kept)
 
 
 def check_total(total: int) -> None:

@@ -229,8 +229,9 @@ def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2
     return context.writer.written_rows > written
 
 
-def _replay(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int) -> None:
-    apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution)))
+def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
+    replay = command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution), keep_progress=action.keep_progress)
+    apply_replay_dead_letters(context, replay)
 
 
 def _discard(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int) -> None:

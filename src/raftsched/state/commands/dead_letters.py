@@ -12,7 +12,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules.dependencies import kept_instances
-from raftsched.state.rules.executions import current_handler
+from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
@@ -42,6 +42,8 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             replays[execution_key] = old.replayed_as
             continue
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
+        if command.keep_progress and context.level >= levels.LEVEL_4:
+            notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     return Replayed([replays[execution_key] for execution_key in asked])
 
 

@@ -88,8 +88,8 @@ def last_progress(view: View, execution: int) -> ProgressRow | None:
     return ProgressRow.unpack(row) if row is not None else None
 
 
-def get_result(view: View, execution: int) -> bytes:
-    """Returns the result of the execution's handler. Raises ExecutionNotFound or NoResult."""
+def get_result(view: View, execution: int) -> tuple[bytes, int]:
+    """Returns the result of the execution's handler, and its ResultEncoding. Raises ExecutionNotFound or NoResult."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     if execution_row is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
@@ -100,7 +100,10 @@ def get_result(view: View, execution: int) -> bytes:
             field="execution_id",
             execution_id=str(execution),
         )
-    return view.get(view.tables.results, keys.pack_id(execution)) or b""
+    execution_key, cursor = keys.pack_id(execution), view.cursor(view.tables.results)
+    if cursor.set_range(execution_key) and cursor.key().startswith(execution_key):
+        return cursor.value(), int.from_bytes(cursor.key()[keys.ID_BYTES :])
+    return b"", execution_pb2.RESULT_ENCODING_UNSPECIFIED
 
 
 def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> Page[SkippedRecord, int]:

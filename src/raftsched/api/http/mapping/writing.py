@@ -15,10 +15,11 @@ from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, map_value, pl
 from raftsched.api.http.problems import problem_of_status
 from raftsched.descriptors import is_list
 from raftsched.model.content_types import is_json
-from raftsched.v1 import event_pb2, job_pb2
+from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
 _Getter = Callable[[Any], Any]
 _MANY_RANGES = 16
+_RAW_ENCODINGS = (execution_pb2.RESULT_ENCODING_BYTES, execution_pb2.RESULT_ENCODING_TEXT)
 
 
 def document_of(message: Any) -> dict[str, Any]:
@@ -37,6 +38,9 @@ def document_of(message: Any) -> dict[str, Any]:
             document[key] = value
     if isinstance(message, job_pb2.Job):
         document["type"] = JOB_TYPES[message.WhichOneof("schedule")]
+    elif isinstance(message, execution_pb2.GetResultResponse) and message.encoding in _RAW_ENCODINGS:
+        # Text that parses as JSON has the key `result` too, where programs for earlier releases read it.
+        document |= _raw_forms("result", message.result)
     return document
 
 
@@ -86,6 +90,10 @@ def _forms(key: str, data: bytes, content_type: str) -> dict[str, Any]:
             # as base64 and text instead.
             if (value := json_text.parse(data)) is not None:
                 return {key: value}
+    return _raw_forms(key, data)
+
+
+def _raw_forms(key: str, data: bytes) -> dict[str, Any]:
     forms = {f"{key}_base64": BASE64.write(data)}
     with suppress(UnicodeDecodeError):
         forms[f"{key}_text"] = data.decode()

@@ -46,6 +46,13 @@ def keep_progress(
     context.writer.put(context.tables.progress, execution_key, row.pack())
 
 
+def copy_progress(context: ApplyContext, dead_letter_key: bytes, replay_key: bytes) -> None:
+    """Gives a replay the last progress of its dead letter. The copy has attempt 0, since the replay has had none."""
+    if (stored := context.writer.get(context.tables.progress, dead_letter_key)) is not None:
+        row = ProgressRow.unpack(stored)._replace(token=0, sequence=0, attempt=0)
+        context.writer.put(context.tables.progress, replay_key, row.pack())
+
+
 def progress_of(context: ApplyContext, executions: Sequence[int]) -> dict[int, ProgressRow]:
     """Returns the stored progress by execution id.
 

@@ -1,0 +1,42 @@
+"""A replay can keep the progress of its dead letter, from level 4 on."""
+
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import BulkKind, Client, InvalidField, NodeTooOld
+from raftsched.internal.v1 import command_pb2
+from tests.unit.api.support import Api, running_api
+
+
+async def dead_letter_with_progress(api: Api, client: Client) -> None:
+    await client.create("h")
+    api.core.fire()
+    token = api.core.lease(api.core.open_session()).token
+    report, failure = command_pb2.Command(), command_pb2.Command()
+    report.keep_notes.notes.add(token=token, execution_id=1).progress.value = b"7"
+    failure.fail.failures.add(token=token, execution=1, permanent=True, error="no route")
+    api.core.apply(report)
+    api.core.apply(failure)
+
+
+@pytest.mark.parametrize("keeps", [False, True])
+async def test_the_first_replay_decides_whether_the_lease_has_the_progress(api: Api, keeps: bool) -> None:
+    async with Client([api.address]) as client:
+        await dead_letter_with_progress(api, client)
+        assert await client.replay([1], keep_progress=keeps) == await client.replay([1], keep_progress=not keeps)
+        leased = api.core.lease(api.core.open_session())
+        assert {one: row.value for one, row in leased.progress.items()} == ({2: b"7"} if keeps else {})
+        with pytest.raises(InvalidField, match="only for REPLAY_DEAD_LETTERS"):
+            await client.create_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, all=True, keep_progress=True)
+
+
+async def test_level_3_refuses_the_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
+    async with running_api(tmp_path, level=3) as api, Client([api.address]) as client:
+        await dead_letter_with_progress(api, client)
+        with pytest.raises(NodeTooOld, match="keep_progress"):
+            await client.replay([1], keep_progress=True)
+        with pytest.raises(NodeTooOld, match="keep_progress"):
+            await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, keep_progress=True)
+        assert await client.replay([1]) == [2]
