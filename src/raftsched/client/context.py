@@ -208,6 +208,15 @@ class Context:
         """The blocking form of `upstream_result`, for handlers in threads and processes."""
         return self._calls.wait(self.upstream_result(upstream))
 
+    async def upstream_value(self, upstream: str | int, kind: type = object) -> Any:
+        """Like `upstream_result`, but decodes the result as `Client.get_value` does."""
+        execution_id = self._upstream(upstream).execution_id
+        return await self._calls.ask(partial(Client.get_value, execution_id=execution_id, kind=kind, linearizable=True))
+
+    def upstream_value_sync(self, upstream: str | int, kind: type = object) -> Any:
+        """The blocking form of `upstream_value`, for handlers in threads and processes."""
+        return self._calls.wait(self.upstream_value(upstream, kind))
+
     def _upstream(self, wanted: str | int) -> Upstream:
         for found in self.upstreams:
             if wanted == (found.node if isinstance(wanted, str) else found.job_id):

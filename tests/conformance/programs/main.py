@@ -195,6 +195,12 @@ def to_notation(kind: str, stored: bytes) -> dict[str, Any]:
     return {"value": value | {"data": base64.urlsafe_b64decode(value["data"]).hex()} if kind == "record" else value}
 
 
+def read_value(client: SyncClient, job_id: int, kind: str) -> dict[str, Any]:
+    if kind in ("bytes", "record"):
+        return to_notation(kind, client.wait_value(job_id, bytes))
+    return {"value": client.wait_value(job_id, str if kind == "text" else object)}
+
+
 def add_value_handlers(kind: str) -> None:
     async def take(_context: Context, payload: bytes) -> object:
         return to_notation(kind, payload)
@@ -269,7 +275,7 @@ def calls(timeout_ms: str) -> None:
                     payload = to_native(order["kind"], order["value"])
                     say(client.create(order["send"], queue=order["queue"], payload=payload).id)
                 else:
-                    say(json.dumps(to_notation(order["kind"], client.wait_result(int(order["read"])))))
+                    say(json.dumps(read_value(client, int(order["read"]), order["kind"])))
             except RaftschedError as error:
                 say_error(error)
 
