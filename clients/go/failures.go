@@ -1,7 +1,6 @@
 package raftsched
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"reflect"
@@ -56,8 +55,8 @@ func Snooze(delay time.Duration) error { return snooze(fmt.Errorf("snoozed for %
 // WithClass names the class of a handler's error, such as "billing.CardDeclined". Retry policies and searches match
 // the class. It replaces the classes of the errors that it wraps.
 //
-// Without it, the class is the innermost type that does not come from the packages errors and fmt, and a retry policy
-// also matches the types that wrap it.
+// Without it, the class is the outermost type that does not come from the packages errors and fmt, and a retry policy
+// also matches the types that it wraps.
 func WithClass(err error, class string) error {
 	return annotate(err, func(failure *pb.Failure) { failure.ErrorClass, failure.ErrorBases = class, nil })
 }
@@ -85,11 +84,15 @@ func failureOf(err error, tokens *tokenSource) *pb.Failure {
 	// Unlike err.Error(), Sprint does not panic if the error is a nil pointer.
 	failure := &pb.Failure{Error: truncate(tokens.mask(fmt.Sprint(err)), maxErrorBytes)}
 	describe(err, failure)
-	if slices.Contains(anonymousClasses, failure.ErrorClass) && len(failure.ErrorBases) > 0 {
-		// The anonymous class stays among the bases, because retry policies may name it.
-		failure.ErrorClass, failure.ErrorBases[0] = failure.ErrorBases[0], failure.ErrorClass
+	classes := failure.ErrorBases
+	if len(classes) > maxBases {
+		// Keep the outermost classes and the innermost one.
+		classes = slices.Delete(classes, maxBases-1, len(classes)-1)
 	}
-	failure.ErrorClass = truncate(failure.ErrorClass, maxClassBytes)
+	if failure.ErrorClass == "" && len(classes) > 0 {
+		failure.ErrorClass, classes = classes[0], classes[1:]
+	}
+	failure.ErrorClass, failure.ErrorBases = truncate(failure.ErrorClass, maxClassBytes), classes
 	failure.Snooze = failure.Snooze && !failure.Permanent
 	if failure.Permanent {
 		failure.RetryAfterMs = 0
@@ -98,31 +101,34 @@ func failureOf(err error, tokens *tokenSource) *pb.Failure {
 }
 
 // describe applies the annotations in an error's tree from the inside out, so that outer annotations take precedence.
+// It collects the types in ErrorBases, outermost first. The innermost type counts even if it is anonymous, because retry
+// policies may name it.
 func describe(err error, failure *pb.Failure) {
-	if value := reflect.ValueOf(err); value.Kind() == reflect.Pointer && value.IsNil() {
-		// Calling Unwrap on a nil pointer would panic.
-		failure.ErrorClass = cmp.Or(failure.ErrorClass, classOf(err))
-	} else if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, inner := range joined.Unwrap() {
-			describe(inner, failure)
-		}
-	} else if inner := errors.Unwrap(err); inner != nil {
+	for _, inner := range wrappedBy(err) {
 		describe(inner, failure)
-	} else {
-		failure.ErrorClass = cmp.Or(failure.ErrorClass, classOf(err))
 	}
 	if annotated, ok := err.(*annotated); ok {
 		annotated.apply(failure)
-	} else {
-		addBase(failure, truncate(classOf(err), maxClassBytes))
+		return
+	}
+	class := truncate(classOf(err), maxClassBytes)
+	innermost := failure.ErrorClass == "" && len(failure.ErrorBases) == 0
+	if innermost || !slices.Contains(anonymousClasses, class) && !slices.Contains(failure.ErrorBases, class) {
+		failure.ErrorBases = slices.Insert(failure.ErrorBases, 0, class)
 	}
 }
 
-func addBase(failure *pb.Failure, class string) {
-	known := class == failure.ErrorClass || slices.Contains(failure.ErrorBases, class)
-	if !known && !slices.Contains(anonymousClasses, class) && len(failure.ErrorBases) < maxBases {
-		failure.ErrorBases = append(failure.ErrorBases, class)
+func wrappedBy(err error) []error {
+	if value := reflect.ValueOf(err); value.Kind() == reflect.Pointer && value.IsNil() {
+		return nil // Calling Unwrap on a nil pointer would panic.
 	}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return joined.Unwrap()
+	}
+	if inner := errors.Unwrap(err); inner != nil {
+		return []error{inner}
+	}
+	return nil
 }
 
 func classOf(err error) string { return strings.TrimPrefix(fmt.Sprintf("%T", err), "*") }

@@ -17,7 +17,7 @@ func TestAPolicyMatchesEveryTypeInTheChain(t *testing.T) {
 	for want, err := range map[string]error{
 		"errors.errorString []":              fmt.Errorf("a: %w", io.EOF),
 		"fs.PathError [errors.errorString]":  Permanent(&os.PathError{Err: io.EOF}),
-		"syscall.Errno [fs.PathError]":       &os.PathError{Err: syscall.ENOENT},
+		"fs.PathError [syscall.Errno]":       &os.PathError{Err: syscall.ENOENT},
 		"syscall.Errno [errors.errorString]": errors.Join(io.EOF, syscall.ENOENT),
 		"app.Gone []":                        WithClass(&os.PathError{Err: io.EOF}, "app.Gone"),
 	} {
