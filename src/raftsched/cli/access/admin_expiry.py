@@ -12,12 +12,17 @@ def is_cluster_admin(grant: Grant) -> bool:
     return grant.role == Role.ADMIN and not grant.namespace
 
 
-def cluster_admins(client: SyncClient) -> list[Grant]:
-    """Returns the admins of all namespaces, or none if the caller may not list them."""
+def visible_grants(client: SyncClient) -> list[Grant]:
+    """Returns the grants that the caller may list, which may be none."""
     try:
-        return [one for one in client.grants(linearizable=True) if is_cluster_admin(one)]
+        return [*client.grants(linearizable=True)]
     except (Unauthenticated, PermissionDenied):
         return []
+
+
+def cluster_admins(client: SyncClient) -> list[Grant]:
+    """Returns the admins of all namespaces, or none if the caller may not list them."""
+    return [*filter(is_cluster_admin, visible_grants(client))]
 
 
 def warn_if_all_expire(admins: Iterable[Grant]) -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from raftsched.cli.access.admin_expiry import cluster_admins, warn_if_all_expire
-from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options
+from raftsched.cli.access.admin_expiry import cluster_admins, visible_grants, warn_if_all_expire
+from raftsched.cli.access.grant_options import describe_grant, grant_arguments, grant_options, warn_of_reset_scope
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.protection import best_assessor, gap_fact
 from raftsched.cli.connection import Connection, connects
@@ -174,8 +174,11 @@ def grant(connection: Connection, person: str | None, certificate: str | None, r
         raise click.UsageError("give either --person or --certificate")
     kind = GrantKind.PERSON if person else GrantKind.CERTIFICATE
     with connection.client() as client:
+        before = visible_grants(client) if replace else []
         given = client.grant_role(kind, person or certificate or "", replace=replace, **grant_arguments(options))
     print_response(connection, given, escape_controls(describe_grant(given)))
+    if old := next((one for one in before if one.name == given.name), None):
+        warn_of_reset_scope(old, given, options)
 
 
 @auth.command("whoami", epilog=EXIT_CODES_HELP)

@@ -3,6 +3,7 @@
 A grant is a role, limited to a namespace and to queues, that is given to a token, a certificate or a person.
 """
 
+import shlex
 from datetime import timedelta
 from typing import Any
 
@@ -10,6 +11,7 @@ import click
 
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
+from raftsched.cli.printing.output import escape_controls
 from raftsched.client import Grant, Role
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")
@@ -96,6 +98,28 @@ def _state_of(grant: Grant) -> str:
 
 
 def describe_grant(grant: Grant) -> str:
+    return f"{grant.name} has the role {grant.role.lower()} {describe_scope(grant)}"
+
+
+def describe_scope(grant: Grant) -> str:
     where = f"the namespace {grant.namespace}" if grant.namespace else "all namespaces"
     queues = "all queues" if "*" in grant.queues else f"the queues {', '.join(grant.queues)}"
-    return f"{grant.name} has the role {grant.role.lower()} in {where}, on {queues}"
+    return f"in {where}, on {queues}"
+
+
+def scope_options(grant: Grant) -> str:
+    """Returns the options that give a new grant the namespace and the queues of `grant`, quoted for a shell."""
+    queues = (word for queue in grant.queues for word in ("--queue", queue))
+    return shlex.join(["--namespace", grant.namespace or "*", *queues])
+
+
+def warn_of_reset_scope(old: Grant, new: Grant, options: dict[str, Any]) -> None:
+    """Warns if a replacement has changed the namespace or the queues because their option was omitted."""
+    resets_namespace = options["only_in"] is None and old.namespace != new.namespace
+    resets_queues = not options["queues"] and set(old.queues) != set(new.queues)
+    if resets_namespace or resets_queues:
+        warning = (
+            f"warning: {old.name} had its role {describe_scope(old)}, and now has it {describe_scope(new)};"
+            f" to keep the earlier scope, repeat the command with {scope_options(old)}"
+        )
+        click.echo(escape_controls(warning), err=True)

@@ -1,5 +1,8 @@
 """`raftsched token`: creates, lists and revokes the bearer tokens with which callers authenticate."""
 
+import errno
+import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
@@ -9,17 +12,25 @@ from typing import Any
 import click
 
 from raftsched.access_tokens import new_token
-from raftsched.cli.access.admin_expiry import cluster_admins, is_cluster_admin, warn_if_all_expire
-from raftsched.cli.access.grant_options import COLUMNS, describe_grant, grant_arguments, grant_options, grant_row
+from raftsched.cli.access.admin_expiry import cluster_admins, is_cluster_admin, visible_grants, warn_if_all_expire
+from raftsched.cli.access.grant_options import (
+    COLUMNS,
+    describe_grant,
+    grant_arguments,
+    grant_options,
+    grant_row,
+    scope_options,
+    warn_of_reset_scope,
+)
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, WholeNumber
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.output import escape_controls
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import AccessMode, Grant, NewToken, SyncClient
-from raftsched.client.errors import GrantNotFound, NameTaken, NodeTooOld, Unauthenticated, Unavailable
+from raftsched.client.errors import GrantNotFound, InvalidField, NameTaken, NodeTooOld, Unauthenticated, Unavailable
 from raftsched.model import grants
 from raftsched.v1 import access_pb2
 
@@ -86,7 +97,8 @@ def create(
     # The token is generated here, so that it is not lost with the response to a call that has revoked the old one.
     secret = given or new_token()
     with connection.client() as client:
-        admins = cluster_admins(client) if replace else []
+        before = visible_grants(client) if replace else []
+        old = next((one for one in before if one.name == name), None)
         with _printed_if_in_doubt(connection, secret) if replace and not given else nullcontext():
             try:
                 created = client.create_token(
@@ -101,14 +113,39 @@ def create(
                 if not replace or given or (grant := _grant_of(connection, secret)) is None:
                     raise
                 created = NewToken(token=secret, grant=grant)
-    _warn_of_remaining_admins(admins, name, created.grant)
+            except InvalidField as error:
+                failure = failure_of(error)
+                if error.field == "overlap" and old and old.namespace != arguments["namespace"]:
+                    failure.advice = f"to keep the scope of {name}, repeat the command with {scope_options(old)}"
+                raise failure from error
     words = escape_controls(describe_grant(created.grant))
     if given:
         print_response(connection, {"grant": created.grant}, words)
-        return
-    print_response(connection, created, created.token)
-    if not connection.as_json:
-        click.echo(f"{words}; the token cannot be shown again", err=True)
+    else:
+        with exit_on_failure(as_json=connection.as_json):
+            _print_token(connection, created, created.token)
+        if not connection.as_json:
+            click.echo(f"{words}; the token cannot be shown again", err=True)
+    # Warnings follow the token, which a failure of standard error would otherwise lose.
+    _warn_of_remaining_admins([*filter(is_cluster_admin, before)], name, created.grant)
+    if old:
+        warn_of_reset_scope(old, created.grant, options)
+
+
+def _print_token(connection: Connection, response: object, secret: str) -> None:
+    """Prints a new token. If standard output fails, raises a Failure that shows it on standard error."""
+    try:
+        if sys.stdout is None:
+            # The descriptor was closed when Python started. Click would print nothing, and report no error.
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        print_response(connection, response, secret)
+    except OSError as error:
+        # Otherwise Python would flush the buffer again at its exit, and report that failure too.
+        sys.stdout = None
+        raise Failure(
+            f"cannot write to standard output: {error.strerror}",
+            advice=f"save the new token, which cannot be shown again: {secret}",
+        ) from error
 
 
 @contextmanager
@@ -117,7 +154,11 @@ def _printed_if_in_doubt(connection: Connection, secret: str) -> Iterator[None]:
     try:
         yield
     except (Unavailable, KeyboardInterrupt):
-        print_response(connection, {"token": secret}, secret)
+        try:
+            _print_token(connection, {"token": secret}, secret)
+        except Failure as failure:
+            failure.message += "; the replacement may not have taken effect, so keep the old token too"
+            raise
         if not connection.as_json:
             click.echo("if the replacement took effect despite the error, this is the new token", err=True)
         raise

@@ -1,6 +1,9 @@
 """Replacing and revoking grants: an admin remains, a revoked token stays revoked, and no grant reaches too far."""
 
 import asyncio
+import os
+import subprocess
+import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime, timedelta
@@ -22,7 +25,7 @@ from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
 from tests.unit.api.access.support import NOW, Teams
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import another_node, running_api
-from tests.waiting import eventually
+from tests.waiting import DEADLINE_S, eventually
 
 HOUR = timedelta(hours=1)
 both_levels = pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
@@ -161,6 +164,37 @@ async def test_an_admins_new_token_is_printed_although_the_response_is_lost(
         result = await run(teams, "token create root --role admin --replace")
         assert [await role_of(teams, one) for one in (teams.admin_token, result.stdout.strip())] == [None, Role.ADMIN]
         assert (result.exit_code == 0) == succeeds
+
+
+@pytest.mark.parametrize("redirection", ["", ">/dev/full", ">&-"], ids=["broken pipe", "full disk", "closed"])
+async def test_a_new_token_goes_to_standard_error_if_standard_output_fails(tmp_path: Path, redirection: str) -> None:
+    script = f'exec "$0" -m raftsched token create root --role admin --replace {redirection}'
+    reader, writer = os.pipe()
+    os.close(reader)
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        variables = {"RAFTSCHED_NODES": teams.api.address, "RAFTSCHED_TOKEN": teams.admin_token}
+        command = await asyncio.create_subprocess_exec(
+            "sh", "-c", script, sys.executable, stdout=writer, stderr=subprocess.PIPE, env=os.environ | variables
+        )
+        os.close(writer)
+        _, errors = await asyncio.wait_for(command.communicate(), DEADLINE_S)
+        assert command.returncode == 1, errors
+        assert await role_of(teams, errors.decode().split()[-1]) == Role.ADMIN, errors
+
+
+async def test_a_replacement_names_the_omitted_options_that_keep_the_scope(tmp_path: Path) -> None:
+    replace, scope = "token create workers --role worker --replace", "--namespace shop --queue mail --queue shell"
+    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+        for given in ("", "--namespace shop", "--queue mail --queue shell"):
+            assert "warning" not in (await run(teams, f"{replace} {scope}")).stderr
+            refused = await run(teams, f"{replace} --overlap 1h")
+            assert (refused.exit_code, scope in refused.stderr) == (2, True)
+            changed = await run(teams, f"{replace} {given}")
+            assert "had its role in the namespace shop, on the queues mail, shell, and now" in changed.stderr
+            assert scope in changed.stderr
+            assert await role_of(teams, changed.stdout.strip()) == Role.WORKER
+        await run(teams, f"auth grant --person ann --role editor {scope}")
+        assert scope in (await run(teams, "auth grant --person ann --role editor --replace")).stderr
 
 
 async def test_initial_tokens_are_created_once_in_a_clusters_life(tmp_path: Path) -> None:
