@@ -131,12 +131,16 @@ class Relay:
             while not stop.wait(pause_s):
                 try:
                     self._table.use_autocommit()
-                    claimed = self._claim()
+                    # A row that this relay was denied waits for its claim to expire, and then for another relay.
+                    claimed = self._claim(denial_grace_ms=2 * self._claim_ms)
                     done = self._send(claimed)
                 except Exception as error:  # noqa: BLE001 Each driver has its own errors for a failover or a restart.
-                    pause_s, is_failing = min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S), True
+                    pause_s, is_failing = self._backoff_s(pause_s), True
                     self._warn(f"the outbox relay failed, retrying in {pause_s:g} s", error)
                     self._rest()
+                    continue
+                if self._denial is not None and not claimed:
+                    pause_s = self._backoff_s(pause_s)
                     continue
                 if is_failing and claimed:
                     logger.info("the outbox relay has recovered")
@@ -189,6 +193,9 @@ class Relay:
         """Deletes a row that is set aside. Raises InvalidField for any other id."""
         _require_set_aside(self._table.discard(row_id), row_id)
 
+    def _backoff_s(self, pause_s: float) -> float:
+        return min(max(2 * pause_s, self._poll_s), _LONGEST_PAUSE_S)
+
     def _warn(self, text: str, error: Exception) -> None:
         is_expected = isinstance(error, (RaftschedError, *self._table.failures))
         logger.warning("%s: %s", text, error, exc_info=None if is_expected else error)
@@ -199,14 +206,19 @@ class Relay:
         except Exception as error:  # noqa: BLE001 A broken connection may fail in any way.
             self._warn("the outbox relay could not close its database connection", error)
 
-    def _claim(self) -> Sequence[Claimed]:
+    def _claim(self, denial_grace_ms: int = 0) -> Sequence[Claimed]:
         """Claims the rows of one round. Their `written_ms` is the earliest time at which they can have been committed.
 
         After a long transaction, that is much later than their insertion.
+
+        Raises PermissionDenied if the token may create no jobs, and a row has waited for `denial_grace_ms`.
         """
         # After a PermissionDenied, the relay claims nothing until its token may create jobs. Otherwise its claims would
         # keep the rows from other relays, whose tokens may be allowed to.
         if self._denial is not None and "CreateJob" not in self._client.who_am_i().calls:
+            _, oldest_ms, _ = self._table.count()
+            if oldest_ms is None or max(0, now_ms() - oldest_ms) < denial_grace_ms:
+                return []
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
         ids = [*self._table.due(time_ms, ROUND_ROWS, has_error=False)]

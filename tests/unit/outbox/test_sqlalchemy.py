@@ -107,6 +107,26 @@ class TestSessions(WithSqlite):
             assert of_editor.hand_over() == 1
         assert [row.error.partition(":")[0] for row in of_editor.set_aside()] == ["JobNotFound"]
 
+    def test_a_relay_with_a_workers_token_warns_only_of_rows_that_no_other_relay_sends(self):
+        tokens = self.enterContext(ClusterWithRoles(app)).tokens
+        clients = [self.enterContext(SyncClient(token=token)) for token in (tokens.worker, tokens.editor)]
+        of_worker, of_editor = (outbox.relay(self.engine, client, claim=3600) for client in clients)
+
+        def run_one_round():
+            of_worker.run(mock.Mock(wait=mock.Mock(side_effect=[False, True])))
+
+        self.write(JobSpec("mail"))
+        with self.assertLogs("raftsched.outbox", "WARNING"):
+            run_one_round()
+        with self.assertNoLogs("raftsched.outbox", "WARNING"):
+            run_one_round()
+        with later(hours=3):
+            with self.assertLogs("raftsched.outbox", "WARNING"):
+                run_one_round()
+            assert of_editor.hand_over() == 1
+            with self.assertNoLogs("raftsched.outbox", "WARNING"):
+                run_one_round()
+
     def test_rows_wait_while_the_cluster_is_unavailable(self):
         self.write(JobSpec("mail"))
         with socket.socket() as silent:
