@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.cli.setup.directory import ClusterDirectory
+from raftsched.cli.setup.addresses import parse_nodes
+from raftsched.cli.setup.directory import ClusterDirectory, Plan
 from tests.cluster.processes import ROOT, free_ports
 from tests.waiting import DEADLINE_S
 
@@ -32,6 +33,24 @@ def test_a_protected_cluster_runs_its_first_job_after_at_most_six_commands(tmp_p
     output = run_in_shell(script.replace("init trial", f"init trial {addresses}"), tmp_path)
     assert "SUCCEEDED" in output
     assert "node 3 " in output
+
+
+def test_dev_names_the_file_of_a_stale_workers_token(tmp_path: Path) -> None:
+    ClusterDirectory(tmp_path).create(Plan(parse_nodes([f"127.0.0.1:{free_ports(1)[0]}"]), "default", ["shell"]))
+    (file := tmp_path / "workers.env").write_text(f"RAFTSCHED_TOKEN={'w' * 32}\n")
+    command = [
+        "timeout",
+        str(3 * DEADLINE_S),
+        sys.executable,
+        "-m",
+        "raftsched",
+        "dev",
+        f"--data={tmp_path}",
+        "--shell",
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert done.stderr.endswith(f"put a valid one into {file}\n")
 
 
 @pytest.mark.soak

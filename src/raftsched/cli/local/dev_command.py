@@ -22,7 +22,7 @@ from raftsched.cli.local.processes import ProcessEnded
 from raftsched.cli.parsing.values import HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.setup.addresses import parse_nodes
-from raftsched.cli.setup.directory import ADMIN, ClusterDirectory, Plan
+from raftsched.cli.setup.directory import ADMIN, WORKERS, ClusterDirectory, Plan
 from raftsched.client.errors import Unauthenticated
 
 DEFAULT_BASE_PORT = 7101
@@ -134,8 +134,12 @@ def dev(
                 advice = f"put a valid token into {ClusterDirectory(directory).environment_file(ADMIN)}"
                 raise Failure(error.message, advice=advice) from error
             except (ProcessEnded, WaitTimedOut) as error:
+                advice = "read the log; the other processes have been stopped"
+                if isinstance(cluster, ProtectedCluster) and not all(worker.alive for worker in cluster.workers):
+                    file = cluster.files.environment_file(WORKERS)
+                    advice += f". If the worker's token was refused, put a valid one into {file}"
                 cluster.stop()
-                raise Failure(str(error), advice="read the log; the other processes have been stopped") from error
+                raise Failure(str(error), advice=advice) from error
             click.echo("stopping the workers, then the nodes")
             problems = cluster.stop()
         if problems:
