@@ -94,6 +94,9 @@ def parse_key_pair(path: Path, key_path: Path, certificate: bytes, key: bytes) -
             return pair
     if b"ENCRYPTED" in key:
         raise unusable(key_path, "encrypted", "the key has a passphrase; remove it with: openssl pkey")
+    # OpenSSL gives the last two reasons if the keys also differ in their type.
+    if reasons[0] in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+        raise unusable(path, "key", "the certificate was issued for another key")
     raise unusable(path, "key", reasons[0])
 
 

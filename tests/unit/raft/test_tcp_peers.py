@@ -480,7 +480,7 @@ def test_the_peer_port_is_ten_thousand_above_or_below_the_client_port(address: s
 def test_files_that_do_not_fit_together_are_named(tmp_path: Path) -> None:
     one, other = (make_certificate(tmp_path / name, "IP:127.0.0.1") for name in ("one", "other"))
     certificate, key = one / "certificate.pem", other / "key.pem"
-    with pytest.raises(OSError, match=f"{certificate} and {key} are not a certificate and its unencrypted key: KEY"):
+    with pytest.raises(OSError, match=f"{certificate} and {key} are not a certificate .* issued for another key"):
         watch_tls(TlsFiles(certificate, key, certificate))
     with pytest.raises(OSError, match=f"{key} is not a CA certificate"):
         watch_tls(TlsFiles(certificate, one / "key.pem", key))

@@ -2,6 +2,7 @@
 
 import logging
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -84,8 +85,8 @@ class Credentials:
 
     def status(self) -> CredentialStatus:
         node = f"node {self._node_id}"
-        refused = [problem for one in self._watched if (problem := one.problem)]
-        flaws = [flaw for one in self._rehearsed if (flaw := one.flaw)]
+        refused = _distinct(one.problem for one in self._watched)
+        flaws = _distinct(one.flaw for one in self._rehearsed)
         warnings = [f"{node} keeps its earlier files in use: {problem}" for problem in refused]
         warnings += [f"{node} uses TLS files that do not work: {flaw}" for flaw in flaws]
         if self._secrets and NO_AUTH in self._secrets.value:
@@ -100,6 +101,11 @@ class Credentials:
             requires_secret=NO_AUTH not in secrets,
             secret_ids=tuple(auth.preamble for auth in secrets if auth != NO_AUTH),
         )
+
+
+def _distinct(problems: Iterable[UnusableFile | None]) -> list[UnusableFile]:
+    """Returns each problem once. `[tls]` and `[http]` may name the same files."""
+    return [*{str(problem): problem for problem in problems if problem}.values()]
 
 
 def watch_tls(files: TlsFiles) -> Watched[NodeTls]:

@@ -97,6 +97,13 @@ def test_refused_files_are_adopted_once_their_ca_or_their_time_has_come(machine:
     assert credentials.tls.value.pair.leaf == early.pem
 
 
+def test_a_certificate_for_another_key_is_one_problem_although_two_ports_use_it(machine: Machine) -> None:
+    credentials = machine.start(http=HttpSettings(certificate=machine.files.certificate, key=machine.files.key))
+    machine.files.certificate.write_bytes(Issued("node", ROOT, BOTH).pem)
+    assert problems_after_refresh(credentials) == [("node.pem", "key")]
+    assert credentials.status().warnings[0].endswith("the certificate was issued for another key")
+
+
 def test_each_step_of_a_ca_rotation_passes(tmp_path: Path) -> None:
     certs = Certs(tmp_path)
     files = certs.node()
