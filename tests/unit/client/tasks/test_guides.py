@@ -2,6 +2,7 @@
 
 import asyncio
 import runpy
+import socket
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -94,6 +95,17 @@ async def test_the_fastapi_page_serves_exports_through_two_lifespans(tokens: Tok
                 response = await browser.post("/exports", json={"table": "any"}, headers={b"Idempotency-Key": key})
                 assert response.status_code == status
     jobs.client.close()
+
+
+async def test_the_fastapi_page_responds_with_503_while_the_cluster_is_down() -> None:
+    shop: dict[str, Any] = {"__name__": "shop"}
+    exec(code_blocks(ROOT / "docs" / "fastapi.md", "python")[0].replace("timeout=20", "timeout=0.1"), shop)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        with SyncClient([f"127.0.0.1:{refusing.getsockname()[1]}"], timeout_s=0.1) as shop["jobs"].client:
+            async with httpx.AsyncClient(transport=httpx.ASGITransport(shop["api"]), base_url="http://shop") as browser:
+                assert (await browser.post("/exports", json={"table": "orders"})).status_code == 503
+                assert (await browser.get("/exports/1")).status_code == 503
 
 
 @pytest.mark.filterwarnings("ignore:Using `httpx` with")
