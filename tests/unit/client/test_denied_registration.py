@@ -1,18 +1,30 @@
-"""A role that cannot register schedules is no error for an application that has none."""
+"""A role that cannot register schedules is an error only for an application that has some."""
 
+import asyncio
 import logging
-from typing import NoReturn
 
 import pytest
 
-from raftsched.client.errors import PermissionDenied
+from raftsched.client import JobSpec, Worker
 from raftsched.client.tasks.schedules import Registrar, keep_registered
+from tests.shop.roles import ClusterWithRoles
+from tests.waiting import DEADLINE_S
 
 
-async def test_a_denied_round_without_schedules_is_no_error(caplog: pytest.LogCaptureFixture) -> None:
-    async def denied() -> NoReturn:
-        raise PermissionDenied("needs the role editor")
+@pytest.mark.parametrize(
+    ("schedule", "level"), [(None, "DEBUG"), (JobSpec("shop.mail", name="shop.mail", cron="0 3 * * *"), "ERROR")]
+)
+def test_a_denied_round_is_an_error_only_with_schedules(
+    caplog: pytest.LogCaptureFixture, schedule: JobSpec | None, level: str
+) -> None:
+    app, registrar = Worker(), Registrar({"shop.mail": schedule}, "shop", is_unique=True)
 
-    with caplog.at_level(logging.DEBUG, "raftsched"):
-        await keep_registered(Registrar({"shop.mail": None}, "shop", is_unique=True), denied)
-    assert [one.levelname for one in caplog.records if "not registered" in one.message] == ["DEBUG"]
+    @app.task(name="shop.mail")
+    def mail() -> None: ...
+
+    with ClusterWithRoles(app) as cluster, caplog.at_level(logging.DEBUG, "raftsched"):
+        app.token = cluster.tokens.worker
+        asyncio.run(asyncio.wait_for(keep_registered(registrar, lambda: app._acall(registrar.run_round)), DEADLINE_S))
+    (record,) = [one for one in caplog.records if "not registered" in one.message]
+    assert record.levelname == level
+    assert "call needs the role editor" in record.message
