@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from raftsched.client.transport.lazy import LazyAttribute
+from raftsched.client.transport.lazy import LazyAttribute, delaying_forks
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.codec import Codec
@@ -33,9 +33,11 @@ class Body:
         It is built lazily, because annotations may name classes that are defined later, and importing Pydantic takes
         0.1 s.
         """
-        from raftsched.client.tasks.codec import Codec
+        # Pydantic imports more of its modules while the codec is built.
+        with delaying_forks():
+            from raftsched.client.tasks.codec import Codec
 
-        return Codec(self.function, self.name)
+            return Codec(self.function, self.name)
 
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         return self.codec.have_equal_arguments(payload, other)

@@ -6,6 +6,7 @@ is a TimeoutError.
 
 import asyncio
 import contextlib
+import encodings.idna  # noqa: F401 Otherwise the first getaddrinfo imports it, perhaps while another thread forks.
 import errno
 import ipaddress
 import os

@@ -2,6 +2,7 @@
 
 import getpass
 import os
+import pwd  # noqa: F401 Otherwise the first getuser imports it, perhaps while another thread forks.
 import socket
 from urllib.parse import quote
 

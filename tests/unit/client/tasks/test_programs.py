@@ -116,6 +116,36 @@ def test_tasks_are_sent_on_both_sides_of_a_fork(forks: list[str]) -> None:
         assert {client.get(int(job_id), linearizable=True).handler for job_id in job_ids} == {"web.work"}
 
 
+def test_a_child_sends_although_it_was_forked_during_the_imports_of_a_first_send() -> None:
+    Path("web.py").write_text(f"""if True:
+        import faulthandler, os, sys, threading
+        from raftsched.client import Worker
+
+        app = Worker(queues=["forks"])
+        importing, forking = threading.Event(), threading.Event()
+
+        @app.task
+        def work(): ...
+
+        def pause_import(event, arguments):
+            if event == "import" and arguments[0] == "pydantic":
+                importing.set()
+                forking.wait()
+
+        sys.addaudithook(pause_import)
+        os.register_at_fork(before=forking.set)
+        threading.Thread(target=work.send).start()
+        importing.wait()
+        if os.fork() == 0:
+            faulthandler.dump_traceback_later({DEADLINE_S}, exit=True)
+            os.write(1, b"%d" % work.send().job_id)
+            os._exit(0)
+        os.wait()
+    """)
+    done = run("web.py")
+    assert done.stdout.isdigit(), done.stderr
+
+
 def test_a_worker_reloads_and_outlives_a_broken_file() -> None:
     source = "from raftsched.client import Worker\napp = Worker(queues=['reload'])\napp.task(name='v')(lambda: {})\n"
     module, log = Path("versions.py"), Path("log")
