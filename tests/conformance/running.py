@@ -40,6 +40,10 @@ class Program:
         assert len(self.lines) > before, "the program has exited"
         return self.lines[before]
 
+    async def send(self) -> str:
+        """Has the command `calls` create any job, and returns the job's id or the error."""
+        return await self.call({"send": "echo", "queue": "conformance", "kind": "text", "value": "hi"})
+
     async def exit_code(self) -> int:
         """Waits until the program has exited and all its output has been read, and returns its exit code."""
         async with asyncio.timeout(DEADLINE_S):

@@ -5,38 +5,21 @@ import contextlib
 import itertools
 import shutil
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from raftsched.cli.main import main
 from raftsched.client import Client, JobSpec, Node, RaftschedError, Role, TlsFiles
 from tests.cluster.harness import Cluster, Machine
-from tests.conformance import builds
+from tests.conformance.rules import rule
 from tests.conformance.running import output, running
+from tests.conformance.secured import SecuredCluster
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.cluster
 
 ADMIN_TOKEN = "the-admin-token-of-the-tests"
 _numbers = itertools.count()
-
-
-@dataclass
-class SecuredCluster:
-    nodes: list[str]
-    certs: Path
-
-    def make_certificates(self) -> None:
-        for arguments in ("init", "issue node --host 127.0.0.1", "issue program"):
-            done = CliRunner().invoke(main, ["certs", *arguments.split(), f"--dir={self.certs}"])
-            assert done.exit_code == 0, done.output
-
-    def tls(self, name: str = "program") -> dict[str, str]:
-        files = {"AUTHORITY": "authority.pem", "CERTIFICATE": f"{name}.pem", "KEY": f"{name}.key"}  # released name
-        return {f"RAFTSCHED_TLS_{kind}": str(self.certs / file) for kind, file in files.items()}
 
 
 @pytest.fixture(scope="session")
@@ -75,6 +58,7 @@ async def new_token(admin: Client, role: Role, name: str = "") -> str:
     return await eventually(created, "a token")
 
 
+@rule("C13")
 async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
     sdk: list[str], secured: SecuredCluster, admin: Client
 ) -> None:
@@ -95,6 +79,7 @@ async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
         ]
 
 
+@rule("C14")
 async def test_a_missing_certificate_token_or_role_is_refused(
     sdk: list[str], secured: SecuredCluster, admin: Client
 ) -> None:
@@ -107,6 +92,7 @@ async def test_a_missing_certificate_token_or_role_is_refused(
     assert await output([*sdk, "create", "refused", "1500"], secured.nodes, **no_certificate) == ["error UNAVAILABLE"]
 
 
+@rule("W5")
 async def test_a_worker_reloads_its_token_file(
     sdk: list[str], secured: SecuredCluster, admin: Client, tmp_path: Path
 ) -> None:
@@ -119,6 +105,7 @@ async def test_a_worker_reloads_its_token_file(
         assert (await result(admin, "once", {"key": "", "ms": 0, "failures": 0})).count(b"/") == 1
 
 
+@rule("C15")
 @pytest.mark.parametrize("mode", ["worker", "create"])
 async def test_rotated_tls_files_need_no_restart(
     sdk: list[str], mode: str, secured: SecuredCluster, admin: Client, tmp_path: Path
@@ -146,14 +133,14 @@ async def test_rotated_tls_files_need_no_restart(
                 assert await program.exit_code() == 0
 
 
+@rule("W19")
 async def test_workers_resume_progress_cancel_and_share_dedup_keys(
-    secured: SecuredCluster, admin: Client, tmp_path: Path
+    programs: dict[str, list[str]], secured: SecuredCluster, admin: Client, tmp_path: Path
 ) -> None:
     variables = {"RAFTSCHED_TOKEN": await new_token(admin, Role.WORKER), **secured.tls()}
-    commands = {language: await asyncio.to_thread(builds.command, language) for language in builds.LANGUAGES}
     # The default dedup key that the previous language's worker completed, and its result.
     earlier: tuple[str, bytes] | None = None
-    for language, command in commands.items():
+    for language, command in programs.items():
         async with running([*command, "worker"], secured.nodes, **variables) as worker:
             assert b"".join((await result(admin, "resume")).split()) == b'{"cursor":7}'
             steps = [

@@ -1,4 +1,4 @@
-"""The Go and TypeScript clients keep waiting for a result while a replay can still produce it, on a real node."""
+"""Clients keep waiting for a result while a replay can still produce it, on a real node."""
 
 import asyncio
 import urllib.request
@@ -7,6 +7,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftsched.client import Client, Context, JobSpec, Node, PermanentError, Worker
+from tests.conformance.rules import rule
 from tests.conformance.running import output, running
 from tests.waiting import DEADLINE_S, eventually
 
@@ -25,6 +26,7 @@ async def rpc_count(http_url: str) -> float:
     return sum(sample.value for family in families if family.name == "raftsched_rpcs" for sample in family.samples)
 
 
+@rule("C8")
 async def test_a_wait_continues_while_an_upstream_is_replayed(sdk: list[str], node: str) -> None:
     worker, is_fixed = Worker([node], queues=["waits"]), False
 

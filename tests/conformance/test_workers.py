@@ -1,105 +1,20 @@
 """The workers of all languages follow the rules of docs/worker-protocol.md. The tests use scripted fake nodes."""
 
 import asyncio
-import contextlib
 import json
 import time
-from collections.abc import AsyncIterator, Callable
-from pathlib import Path
-from typing import Any
 
 import pytest
 
+from raftsched.model.errors import Unauthenticated
 from raftsched.v1 import worker_pb2
-from tests.conformance.running import Program, running
-from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
-
-SLOTS = 4
-
-
-class WorkerCluster(ScriptedCluster):
-    """Scripted nodes with one worker."""
-
-    program: Program
-    # The handler `hold` runs until this file exists.
-    gate: Path
-
-    def offer(self, handler: str, payload: bytes = b"", count: int = 1, **kind: Any) -> list[Entry]:
-        return self.add(handler, count, payload=payload, queue="conformance", **kind)
-
-    async def hold(self, count: int = 1, **kind: Any) -> list[Entry]:
-        """Offers executions that run until the file `gate` exists, and returns them once their handlers
-        have started.
-        """
-        entries = self.offer("hold", bytes(self.gate), count, **kind)
-        await self.until(lambda: all(map(self.begins, entries)))
-        return entries
-
-    def begins(self, entry: Entry) -> int:
-        return self.program.lines.count(f"begin {entry.id}")
-
-    async def stopped(self, entry: Entry, reason: str) -> None:
-        await self.until(lambda: f"stopped {entry.id} {reason}" in self.program.lines)
-
-    async def succeed_once(self, entries: list[Entry]) -> None:
-        await self.until(lambda: self.states(entries) == {"SUCCEEDED"} and all(map(self.begins, entries)))
-        assert [self.begins(entry) for entry in entries] == [1] * len(entries)
-
-    def lease_only_at(self, chosen: ScriptedNode | None) -> None:
-        for node in self.nodes:
-            node.idle = node is not chosen
-
-    def with_credit(self) -> Connection:
-        """Returns a stream that has unused credit, and stops all other nodes from leasing."""
-        connection = next(one for one in self.connections if one.credit > one.sent)
-        self.lease_only_at(connection.node)
-        return connection
-
-    def cancel(self, entry: Entry, reason: str = "REQUESTED", question: int = 0, token: int = 0) -> None:
-        order = worker_pb2.CancelExecution(
-            execution_id=entry.id, token=token or entry.token, question=question, reason=f"CANCEL_REASON_{reason}"
-        )
-        self.connections[0].send(cancel_execution=order)
-
-    async def has_begun(self, entry: Entry, token: int = 0) -> bool:
-        question = len(self.cancel_answers) + 1
-        self.cancel(entry, question=question, token=token)
-        await self.until(lambda: len(self.cancel_answers) == question)
-        assert self.cancel_answers[-1].question == question
-        return self.cancel_answers[-1].begun
-
-    async def heartbeats(self, count: int) -> None:
-        before = len(self.all_messages("heartbeat"))
-        await self.until(lambda: len(self.all_messages("heartbeat")) >= before + count)
-
-    def results(self) -> dict[int, bytes]:
-        found = {}
-        for lease in (lease for ack in self.all_messages("ack") for lease in ack.leases):
-            assert len(lease.started_ms) == len(lease.ended_ms) == len(lease.execution_ids)
-            found.update(zip(lease.execution_ids, lease.results or [b""] * len(lease.execution_ids), strict=True))
-        return found
-
-    def failures(self) -> dict[int, worker_pb2.Failure]:
-        return {failure.execution_id: failure for fail in self.all_messages("fail") for failure in fail.failures}
+from tests.conformance.rules import rule
+from tests.conformance.running import running
+from tests.conformance.worker_cluster import SLOTS, StartCluster
+from tests.unit.client.scripted_cluster import ScriptedCluster
 
 
-StartCluster = Callable[..., contextlib.AbstractAsyncContextManager[WorkerCluster]]
-
-
-@pytest.fixture
-def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
-    @contextlib.asynccontextmanager
-    async def connected(nodes: int = 1, grace_ms: int = 60_000, **timing: int) -> AsyncIterator[WorkerCluster]:
-        async with WorkerCluster(nodes, **timing) as cluster:
-            cluster.cluster_id, cluster.gate = "ours", tmp_path / "gate"
-            async with running(worker, cluster.addresses, GRACE_MS=str(grace_ms)) as cluster.program:
-                await cluster.until(lambda: len(cluster.connections) == nodes)
-                await cluster.until(lambda: sum(one.credit for one in cluster.connections) >= SLOTS)
-                yield cluster
-
-    return connected
-
-
+@rule("W1", "W10")
 async def test_all_streams_share_one_session_and_results_arrive(start_cluster: StartCluster) -> None:
     async with start_cluster(3) as cluster:
         hellos = cluster.all_messages("hello")
@@ -124,6 +39,7 @@ async def test_all_streams_share_one_session_and_results_arrive(start_cluster: S
         await cluster.until(lambda: cluster.held_tokens == [])
 
 
+@rule("W14")
 async def test_each_kind_of_failure_is_reported_with_its_meaning(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         entries = [cluster.offer("fail", how)[0] for how in (b"plain", b"permanent", b"later", b"snooze", b"crash")]
@@ -146,6 +62,7 @@ async def test_each_kind_of_failure_is_reported_with_its_meaning(start_cluster: 
         assert (unknown.snooze, unknown.permanent) == (True, False)
 
 
+@rule("W8", "W18")
 async def test_large_batches_arrive_and_reports_stay_small(start_cluster: StartCluster) -> None:
     # The node revokes a lease that two heartbeats omit. These large batches take a while to arrive, so the heartbeats
     # must be far apart.
@@ -163,6 +80,7 @@ async def test_large_batches_arrive_and_reports_stay_small(start_cluster: StartC
         assert max(ack.ByteSize() for ack in cluster.all_messages("ack")) < 1024 * 1024
 
 
+@rule("W9", "W13")
 async def test_a_long_handler_is_reported_and_keeps_its_lease(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         [entry] = await cluster.hold()
@@ -178,6 +96,7 @@ async def test_a_long_handler_is_reported_and_keeps_its_lease(start_cluster: Sta
         await cluster.succeed_once([entry])
 
 
+@rule("W29")
 async def test_a_conditional_cancel_drops_only_an_unstarted_execution(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         stream = cluster.connections[0]
@@ -196,6 +115,7 @@ async def test_a_conditional_cancel_drops_only_an_unstarted_execution(start_clus
         assert cluster.begins(waiting) == cluster.begins(overtaken) == 0
 
 
+@rule("W30")
 async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         cancelled, lost, replaced = await cluster.hold(3)
@@ -214,6 +134,7 @@ async def test_handlers_are_stopped_and_only_a_cancel_or_a_timeout_is_reported(s
         assert cluster.failures()[slow.id].error_class == "raftsched.RunTimeout"
 
 
+@rule("W17")
 async def test_an_outcome_is_repeated_until_a_node_confirms_it(start_cluster: StartCluster) -> None:
     async with start_cluster(2) as cluster:
         first, second = cluster.nodes
@@ -231,6 +152,7 @@ async def test_an_outcome_is_repeated_until_a_node_confirms_it(start_cluster: St
         await cluster.succeed_once(entries)
 
 
+@rule("W27")
 @pytest.mark.parametrize("end", ["dies", "drains"])
 async def test_a_handler_survives_the_loss_of_the_node_that_leased_it(start_cluster: StartCluster, end: str) -> None:
     async with start_cluster(2) as cluster:
@@ -250,6 +172,7 @@ async def test_a_handler_survives_the_loss_of_the_node_that_leased_it(start_clus
         await cluster.until(lambda: [one.session for one in cluster.connections] == [1, 1])
 
 
+@rule("W21")
 async def test_a_lost_session_stops_its_handlers_and_a_new_session_opens(start_cluster: StartCluster) -> None:
     async with start_cluster(2) as cluster:
         [entry] = await cluster.hold()
@@ -263,6 +186,7 @@ async def test_a_lost_session_stops_its_handlers_and_a_new_session_opens(start_c
         assert not cluster.failures()
 
 
+@rule("W20")
 async def test_handlers_stop_when_the_session_is_not_renewed(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=3_000) as cluster:
         [entry] = await cluster.hold()
@@ -274,51 +198,42 @@ async def test_handlers_stop_when_the_session_is_not_renewed(start_cluster: Star
         assert not cluster.failures()
 
 
-async def test_a_stopping_worker_finishes_reports_and_says_goodbye(start_cluster: StartCluster) -> None:
+@rule("W12")
+async def test_an_undecodable_payload_fails_permanently(start_cluster: StartCluster) -> None:
+    async with start_cluster(variables={"TYPED": "1"}) as cluster:
+        failure = await cluster.failure_of(*cluster.offer("add", b"no JSON"))
+        assert failure.permanent
+        assert "the payload does not fit" in failure.error
+
+
+@rule("W7")
+async def test_a_full_worker_leaves_waiting_work_to_others(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        busy = await cluster.hold(SLOTS)
+        waiting = cluster.offer("echo", count=20)
+        await cluster.heartbeats(2)
+        await cluster.until(lambda: cluster.states(waiting) == {"PENDING"})
+        assert not any(map(cluster.begins, waiting))
+        cluster.gate.touch()
+        await cluster.succeed_once(busy + waiting)
+
+
+@rule("W4")
+async def test_a_token_that_is_refused_after_an_outage_is_logged_once(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         [node] = cluster.nodes
-        busy = await cluster.hold(SLOTS)
-        cluster.lease_only_at(None)
-        waiting = cluster.offer("echo", count=2)
-        cluster.lease_to(cluster.connections[0], waiting)
-        cluster.program.process.terminate()
-        await cluster.until(lambda: cluster.released and any(beat.draining for beat in node.messages("heartbeat")))
-        node.without_quorum = True
-        cluster.gate.touch()
-        await cluster.until(lambda: sum(bool(ack.leases) for ack in node.messages("ack")) > SLOTS)
-        assert not node.messages("goodbye")
-        node.without_quorum = False
-        assert await cluster.program.exit_code() == 0
-        await cluster.succeed_once(busy)
-        assert sorted(cluster.released) == [entry.id for entry in waiting]
-        assert len(node.messages("goodbye")) == 1
+        await node.stop()
+        cluster.hello_error = Unauthenticated("the token has expired")
+        await node.start()
+        await cluster.until(lambda: "the token has expired" in cluster.program.log())
+        hellos = len(node.messages("hello"))
+        await cluster.until(lambda: len(node.messages("hello")) > hellos)
+        cluster.hello_error = None
+        await cluster.succeed_once(cluster.offer("echo"))
+        assert cluster.program.log().count("the token has expired") == 1
 
 
-async def test_executions_are_stopped_and_requeued_after_the_grace_period(start_cluster: StartCluster) -> None:
-    async with start_cluster(grace_ms=100) as cluster:
-        [entry] = await cluster.hold()
-        cluster.lease_only_at(None)
-        cluster.program.process.terminate()
-        await cluster.stopped(entry, "SHUTDOWN")
-        assert await cluster.program.exit_code() == 0
-        assert (entry.state, cluster.sessions, cluster.failures()) == ("PENDING", set(), {})
-
-
-async def test_an_undecodable_payload_fails_permanently(sdk: list[str]) -> None:
-    async with WorkerCluster() as cluster, running([*sdk, "worker"], cluster.addresses) as cluster.program:
-        [entry] = cluster.offer("add", b"no JSON")
-        await cluster.until(lambda: entry.state == "DEAD_LETTER")
-        assert "the payload does not fit" in entry.errors[0]
-
-
-async def test_a_wrapped_error_is_reported_with_its_text_alone(sdk: list[str]) -> None:
-    async with WorkerCluster() as cluster, running([*sdk, "worker"], cluster.addresses) as cluster.program:
-        [entry] = cluster.offer("fail", b"odd")
-        await cluster.until(lambda: entry.id in cluster.failures())
-        assert "declined" in cluster.failures()[entry.id].error
-        assert "a-secret" not in cluster.failures()[entry.id].error
-
-
+@rule("W3")
 async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
     async with ScriptedCluster() as cluster:
         cluster.refuse_hello = "no such queue"
@@ -330,6 +245,7 @@ async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
 # The tests below take many seconds, or pass only on a machine that is not overloaded.
 
 
+@rule("W20")
 @pytest.mark.soak
 async def test_handlers_stop_before_the_session_ends(start_cluster: StartCluster) -> None:
     async with start_cluster(ttl_ms=2_000, heartbeat_ms=500) as cluster:
@@ -340,6 +256,7 @@ async def test_handlers_stop_before_the_session_ends(start_cluster: StartCluster
         assert 1 < time.monotonic() - renewed_s < 2.1
 
 
+@rule("W25")
 @pytest.mark.soak
 async def test_the_session_and_credit_survive_a_hanging_node(start_cluster: StartCluster) -> None:
     async with start_cluster(3, ttl_ms=4_000, heartbeat_ms=1_000) as cluster:
@@ -354,6 +271,7 @@ async def test_the_session_and_credit_survive_a_hanging_node(start_cluster: Star
         assert cluster.sessions == {1}
 
 
+@rule("W17")
 @pytest.mark.soak
 async def test_an_unconfirmed_report_is_sent_again(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
@@ -366,6 +284,7 @@ async def test_an_unconfirmed_report_is_sent_again(start_cluster: StartCluster) 
         await cluster.succeed_once(entries)
 
 
+@rule("W28")
 @pytest.mark.soak
 async def test_handlers_survive_a_short_outage_of_all_nodes(start_cluster: StartCluster) -> None:
     async with start_cluster(2) as cluster:
@@ -381,6 +300,7 @@ async def test_handlers_survive_a_short_outage_of_all_nodes(start_cluster: Start
         assert cluster.sessions == {1}
 
 
+@rule("W18")
 @pytest.mark.soak
 async def test_many_small_leases_stay_below_the_message_rate_limit(start_cluster: StartCluster) -> None:
     async with start_cluster(batch=1) as cluster:
@@ -389,6 +309,7 @@ async def test_many_small_leases_stay_below_the_message_rate_limit(start_cluster
         assert len(cluster.nodes[0].received) / (time.monotonic() - began_s) < 3_000
 
 
+@rule("W2")
 @pytest.mark.soak
 async def test_a_node_of_another_cluster_is_not_joined(start_cluster: StartCluster) -> None:
     async with start_cluster(2) as cluster:

@@ -64,7 +64,7 @@ the underlying ArrayBuffer. Python's bytes cannot be changed.
 
   | Line, as JSON | Call | Prints |
   |---|---|---|
-  | {"send": HANDLER, "queue", "kind", "value"} | creates a job that runs now, with the value as payload | the job's id |
+  | {"send": HANDLER, "queue", "kind", "value"} | creates a job for now, with the value as payload | the job's id |
   | {"read": "JOB_ID", "kind"} | waits for the job's result, and reads it as that kind | {"value"} |
 
 * `PROGRAM misspell job|client|worker` passes the unknown option `colour` to a create of "echo", to a new client or to

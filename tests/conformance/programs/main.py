@@ -162,7 +162,7 @@ async def long(context: Context, _payload: bytes) -> int:
         return stops
     context.progress(stops)
     try:
-        await context.draining.wait()
+        await context.draining.wait_async()
         say("draining", context.execution_id)
         if order["then"] != "yield":
             await asyncio.Event().wait()
@@ -230,10 +230,7 @@ def worker(*_unused: str) -> None:
 
     @handler
     async def register(_context: Context, _payload: bytes) -> str:
-        try:
-            app.handler("late")(HANDLERS["echo"])
-        except (RaftschedError, RuntimeError):
-            return "refused"
+        app.handler("late")(HANDLERS["echo"])
         return "accepted"
 
     if "TYPED" in os.environ:
