@@ -91,6 +91,11 @@ class Process:
         return self._popen is not None and self._popen.poll() is None
 
     @property
+    def exit_code(self) -> int | None:
+        """The exit status, or None if the process has not ended."""
+        return None if self._popen is None else self._popen.poll()
+
+    @property
     def is_responsive(self) -> bool:
         """Whether the process is alive and not frozen."""
         return self.alive and not self._frozen
