@@ -42,7 +42,7 @@ LEAST_ROLES = (
 )
 OF_WORKERS = r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI"
 OF_CLUSTER = (
-    r".*(Queue|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
+    r".*(Queue|Demand|Worker|Limit|Channel|Deliveries|Verification|Node|Leadership).*"
     r"|GetHealth|GetLoad|ListClockChanges|Backup|SetAccessMode|ListRefusals"
 )
 DENIED = "PERMISSION_DENIED"
