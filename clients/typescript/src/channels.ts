@@ -9,15 +9,23 @@ import {
   type DescMethodServerStreaming,
   type DescMethodUnary,
   fromBinary,
+  isMessage,
   type Message,
   type MessageInitShape,
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
 import { type Client as Channel, type ChannelCredentials, type ServiceError, status } from "@grpc/grpc-js";
-import { type Config, checkedMs, Dialer } from "./config.js";
+import { type Config, checkedConfig, checkedMs, Dialer } from "./config.js";
 import { fromRpc, invalid, isFromNetwork, isRetryable, RaftschedError } from "./errors.js";
-import { type BulkCreateJobsRequest, ReadOptionsSchema } from "./gen/raftsched/v1/job_pb.js";
+import {
+  type BulkCreateJobsRequest,
+  BulkCreateJobsResponseSchema,
+  ReadOptionsSchema,
+} from "./gen/raftsched/v1/job_pb.js";
+import { checkMessage, checkOptions, type Shape } from "./options.js";
+import { addToJson } from "./stringify.js";
+import { warnIfFileIsIgnored } from "./token.js";
 
 export interface CallOptions {
   /** Aborts the call, which then rejects with the signal's reason. */
@@ -25,6 +33,8 @@ export interface CallOptions {
   /** Overrides the client's timeout. */
   timeoutMs?: number;
 }
+
+export const CALL_OPTIONS: Shape<CallOptions> = { signal: "an AbortSignal", timeoutMs: "a number" };
 
 /**
  * The timeout of a call's first attempt. It is short so that a hanging node cannot use up the whole deadline, and it
@@ -57,7 +67,8 @@ export class Channels {
 
   /** Throws a RaftschedError for an invalid option. The client connects at its first call. */
   constructor(config: Config = {}) {
-    this.#dialer = new Dialer(config);
+    this.#dialer = new Dialer(checkedConfig(config));
+    warnIfFileIsIgnored(config.token, this.#dialer.token());
     const credentials = this.#dialer.credentials();
     this.#nodes = this.#dialer.addresses.map((address) => ({
       address,
@@ -76,8 +87,10 @@ export class Channels {
   async call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    { signal, timeoutMs = this.#dialer.timeoutMs }: CallOptions = {},
+    options: CallOptions = {},
   ): Promise<MessageShape<O>> {
+    checkOptions(options, CALL_OPTIONS);
+    const { signal, timeoutMs = this.#dialer.timeoutMs } = options;
     const deadlineMs = performance.now() + checkedMs("timeoutMs", timeoutMs);
     const { encoded, requestId } = this.#prepare(method.input, request);
     // `bestError` is thrown if the call runs out of time. An error from a node is preferred to a network error, because
@@ -89,6 +102,7 @@ export class Channels {
     for (let attempt = 1; !bestError || performance.now() < deadlineMs; attempt++) {
       signal?.throwIfAborted();
       const node = this.#pick();
+      const { channel } = node;
       const token = this.#dialer.token();
       const response = await this.#attempt(
         node,
@@ -98,8 +112,12 @@ export class Channels {
         signal,
       );
       if (!(response instanceof RaftschedError)) {
-        const message = fromBinary(method.output, response);
+        const message = decodeResponse(method.output, response);
         if ("index" in message && typeof message.index === "bigint") this.#observeIndex(message.index);
+        if (isMessage(message, BulkCreateJobsResponseSchema)) {
+          for (const { outcome } of message.outcomes)
+            if (outcome.case === "created") this.#observeIndex(outcome.value.index);
+        }
         return message;
       }
       signal?.throwIfAborted();
@@ -112,12 +130,13 @@ export class Channels {
       if (isRefusal && this.#dialer.token(true) !== token && performance.now() < deadlineMs) continue;
       if (!isRetryable(response)) throw response;
       const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
-      inDoubt ||= requestId !== undefined && (mayHaveArrived || response.reason === "OUTCOME_UNKNOWN");
+      const isWrite = requestId !== undefined || method.output.typeName === BulkCreateJobsResponseSchema.typeName;
+      inDoubt ||= isWrite && (mayHaveArrived || response.reason === "OUTCOME_UNKNOWN");
       if (!bestError || !isFromNetwork(response) || (isFromNetwork(bestError) && performance.now() < deadlineMs - 5)) {
         bestError = response;
       }
       const timedOut = response.code === status.DEADLINE_EXCEEDED;
-      this.#avoid(node, timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS);
+      this.#avoid(node, timedOut ? AVOID_AFTER_TIMEOUT_MS : AVOID_AFTER_ERROR_MS, timedOut ? channel : undefined);
       if (timedOut) attemptTimeoutMs *= 2;
       if (attempt % this.#nodes.length === 0) {
         pauseMs = await backOff(Math.min(pauseMs, Math.max(deadlineMs - performance.now(), 0) * 2), signal);
@@ -138,8 +157,10 @@ export class Channels {
   async *stream<I extends DescMessage, O extends DescMessage>(
     method: DescMethodServerStreaming<I, O>,
     request: MessageInitShape<I>,
-    { signal }: Pick<CallOptions, "signal"> = {},
+    options: Pick<CallOptions, "signal"> = {},
   ): AsyncGenerator<MessageShape<O>> {
+    checkOptions(options, { signal: CALL_OPTIONS.signal });
+    const { signal } = options;
     const { encoded } = this.#prepare(method.input, request);
     for (let nodesLeft = this.#nodes.length - 1; ; nodesLeft--) {
       signal?.throwIfAborted();
@@ -150,7 +171,7 @@ export class Channels {
       try {
         for await (const response of call) {
           nodesLeft = 0;
-          yield fromBinary(method.output, response);
+          yield decodeResponse(method.output, response);
         }
         return;
       } catch (cause) {
@@ -195,6 +216,7 @@ export class Channels {
 
   /** Encodes the request, and fills in its request id and read options if it has such fields. */
   #prepare<I extends DescMessage>(schema: I, init: MessageInitShape<I>): { encoded: Buffer; requestId?: string } {
+    checkMessage(schema, init);
     try {
       const request: Message & { requestId?: string; read?: unknown } = { ...create(schema, init) };
       if (schema.field.requestId) request.requestId ??= randomUUID();
@@ -214,13 +236,13 @@ export class Channels {
   }
 
   /**
-   * Avoids a node that has failed. The cause may be outdated TLS files, so this also replaces the node's channel if the
-   * files have changed. Calls that are in flight on the old channel continue.
+   * Avoids a node that has failed. It also replaces the node's channel if that is `silent`, because its connection may
+   * be dead, or if the TLS files have changed. Calls that are in flight on the old channel continue.
    */
-  #avoid(node: Node, forMs: number): void {
+  #avoid(node: Node, forMs: number, silent?: Channel): void {
     node.avoidUntilMs = performance.now() + forMs;
     const credentials = this.#dialer.credentials();
-    if (credentials === node.credentials || this.#closed) return;
+    if ((credentials === node.credentials && node.channel !== silent) || this.#closed) return;
     node.channel.close();
     node.channel = this.#dialer.dial(node.address, credentials);
     node.credentials = credentials;
@@ -234,6 +256,12 @@ export class Channels {
       if (!left || node.avoidUntilMs <= performance.now()) return node;
     }
   }
+}
+
+function decodeResponse<O extends DescMessage>(schema: O, encoded: Uint8Array): MessageShape<O> {
+  const message = fromBinary(schema, encoded);
+  addToJson(message);
+  return message;
 }
 
 export function pathOf(method: DescMethod): string {

@@ -1,39 +1,25 @@
 /** The client's methods for the common API calls. They take plain options instead of protobuf oneofs and durations. */
 
-import type { MessageInitShape } from "@bufbuild/protobuf";
-import { durationFromMs, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { randomUUID } from "node:crypto";
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
-import { type CallOptions, Channels, pause } from "./channels.js";
+import { CALL_OPTIONS, type CallOptions, Channels, pause } from "./channels.js";
 import { checkedMs } from "./config.js";
-import { invalid, RaftschedError } from "./errors.js";
+import { fromStatus, invalid, RaftschedError } from "./errors.js";
 import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
-import { type Job, type JobFilterSchema, type JobSchema, JobService, JobState } from "./gen/raftsched/v1/job_pb.js";
+import {
+  type CreateJobRequest,
+  CreateJobRequestSchema,
+  type Job,
+  type JobFilterSchema,
+  JobService,
+  JobState,
+} from "./gen/raftsched/v1/job_pb.js";
 import { type CreateWorkflowResponse, WorkflowService } from "./gen/raftsched/v1/workflow_pb.js";
-import { type Decoder, encode } from "./values.js";
-
-type JobInit = Exclude<MessageInitShape<typeof JobSchema>, Job>;
-
-/** The settings of a new job. Any other field of the protobuf message Job is accepted too. */
-export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
-  /** Bytes and strings are sent unchanged, and any other value is encoded as JSON. */
-  payload?: unknown;
-  /** Runs the job once, at this time. A job without any schedule runs now. */
-  runAt?: Date;
-  /** Runs the job once, after this delay by the cluster's clock. */
-  delayMs?: number;
-  /** Runs the job at the ticks of this cron expression. */
-  cron?: string;
-  /** The IANA time zone of `cron`. Default: UTC. */
-  timeZone?: string;
-  /** Runs the job at this interval. */
-  everyMs?: number;
-  /** The maximum number of attempts, including the first. Default: 3. */
-  maxAttempts?: number;
-  /** The delay before the first retry, which doubles with each further retry. Default: 1,000. */
-  backoffMs?: number;
-  /** Fails any attempt that takes longer than this. */
-  runTimeoutMs?: number;
-}
+import { encodePayload, type JobOptions, jobOf } from "./job-options.js";
+import { checkOptions, checkType } from "./options.js";
+import type { Fixed, SendOptions, Task } from "./task.js";
+import { type Decoder, decodeResult } from "./values.js";
 
 /** One job of a workflow. */
 export interface Step extends JobOptions {
@@ -49,6 +35,28 @@ interface ChangeOptions extends CallOptions {
   requestId?: string;
 }
 
+/** One job of `createMany`. */
+export interface NewJob extends JobOptions {
+  handler: string;
+  requestId?: string;
+}
+
+/** Some jobs of `createMany` or `sendMany` have failed. The code, reason and field are those of the first. */
+export class SomeJobsFailed extends RaftschedError {
+  override name = "SomeJobsFailed";
+
+  /** `outcomes` has each job or its error, in the order of the call. Each error has its job's `requestId`. */
+  constructor(readonly outcomes: readonly (Job | RaftschedError)[]) {
+    const errors = outcomes.filter((outcome) => outcome instanceof RaftschedError);
+    const { code, reason, message, field } = errors[0] as RaftschedError;
+    super(code, reason, `${errors.length} of ${outcomes.length} jobs have failed, the first with: ${message}`);
+    this.field = field;
+  }
+}
+
+/** The limits of one BulkCreateJobs call. The second leaves room for framing within 1 MiB. */
+const MAX_BULK_JOBS = 1_000;
+const MAX_BULK_BYTES = 1_000_000;
 const NEVER_RUNS = [JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED];
 /** Without linearizable reads, a partitioned node would return stale state forever. */
 const LINEARIZABLE = { linearizable: true };
@@ -62,18 +70,77 @@ const LINEARIZABLE = { linearizable: true };
 export class Client extends Channels {
   /** Registers a job. */
   async create(handler: string, options: JobOptions & ChangeOptions = {}): Promise<Job> {
-    const request = { job: jobOf(handler, options, true), requestId: options.requestId };
-    return (await this.call(JobService.method.createJob, request, options)).job as Job;
+    checkType("options", options, "an object");
+    const { requestId, signal, timeoutMs, ...settings } = options;
+    const request = { job: jobOf(handler, settings, true), requestId };
+    return (await this.call(JobService.method.createJob, request, { signal, timeoutMs })).job as Job;
+  }
+
+  /** Registers a job of a task. */
+  async send<P>(task: Task<P>, payload: Fixed<P>, options: SendOptions & ChangeOptions = {}): Promise<Job> {
+    return this.create(task.handler, optionsOf(task, payload, options));
+  }
+
+  /**
+   * Registers any number of jobs, in as few calls as possible, and returns them in the same order. This is not atomic:
+   * if some fail, it rejects with SomeJobsFailed. A `requestId` is extended with each job's index.
+   */
+  async createMany(
+    jobs: readonly NewJob[],
+    { requestId = randomUUID(), ...options }: ChangeOptions = {},
+  ): Promise<Job[]> {
+    checkType("jobs", jobs, "a list");
+    checkOptions(options, CALL_OPTIONS);
+    const all = jobs.map(({ handler, requestId: own, ...settings }, index) =>
+      create(CreateJobRequestSchema, {
+        job: jobOf(handler, settings, true),
+        requestId: own ?? `${requestId}-${index}`,
+      }),
+    );
+    const outcomes: (Job | RaftschedError)[] = [];
+    const fail = (error: RaftschedError) => {
+      const copy = new RaftschedError(error.code, error.reason, error.message);
+      outcomes.push(Object.assign(copy, error, { requestId: all[outcomes.length]?.requestId }));
+    };
+    const calls = splitBulk(all);
+    try {
+      for (const requests of calls) {
+        for (const { outcome } of (await this.call(JobService.method.bulkCreateJobs, { requests }, options)).outcomes) {
+          if (outcome.case === "error") fail(fromStatus(outcome.value));
+          else outcomes.push(outcome.value?.job as Job);
+        }
+      }
+    } catch (error) {
+      if (!(error instanceof RaftschedError)) throw error;
+      while (outcomes.length < all.length) fail(error);
+    }
+    if (outcomes.some((outcome) => outcome instanceof RaftschedError)) throw new SomeJobsFailed(outcomes);
+    return outcomes as Job[];
+  }
+
+  /** Registers one job of a task for each payload, as `createMany` does. */
+  async sendMany<P>(
+    task: Task<P>,
+    payloads: readonly Fixed<P>[],
+    options: SendOptions & ChangeOptions = {},
+  ): Promise<Job[]> {
+    checkType("payloads", payloads, "a list");
+    const { requestId, signal, timeoutMs, ...settings } = options;
+    const jobs = payloads.map((payload) => ({ ...optionsOf(task, payload, settings), handler: task.handler }));
+    return this.createMany(jobs, { requestId, signal, timeoutMs });
   }
 
   /** Registers the steps atomically. The response lists their job ids in the same order. */
-  async createWorkflow(steps: readonly Step[], options: ChangeOptions = {}): Promise<CreateWorkflowResponse> {
+  async createWorkflow(
+    steps: readonly Step[],
+    { requestId, ...options }: ChangeOptions = {},
+  ): Promise<CreateWorkflowResponse> {
     const nodes = steps.map(({ name, handler, dependsOn, ...settings }) => ({
       name,
       dependsOn,
       job: jobOf(handler, settings, !dependsOn?.length),
     }));
-    return this.call(WorkflowService.method.createWorkflow, { nodes, requestId: options.requestId }, options);
+    return this.call(WorkflowService.method.createWorkflow, { nodes, requestId }, options);
   }
 
   async get(jobId: bigint, options?: CallOptions): Promise<Job> {
@@ -81,8 +148,8 @@ export class Client extends Channels {
   }
 
   /** Cancels a job. Fails with JOB_RUNNING while the job's handler is running. */
-  async cancel(jobId: bigint, options: ChangeOptions = {}): Promise<Job> {
-    const request = { id: jobId, requestId: options.requestId };
+  async cancel(jobId: bigint, { requestId, ...options }: ChangeOptions = {}): Promise<Job> {
+    const request = { id: jobId, requestId };
     return (await this.call(JobService.method.cancelJob, request, options)).job as Job;
   }
 
@@ -99,11 +166,19 @@ export class Client extends Channels {
   /**
    * Waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring job, it
    * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. The wait has
-   * no timeout, so pass a signal to limit it.
+   * no timeout by default. After `timeoutMs`, it fails with DEADLINE_EXCEEDED.
    */
-  async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: Pick<CallOptions, "signal"> = {}): Promise<T> {
+  async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: CallOptions = {}): Promise<T> {
+    checkType("decode", decode, "a function");
+    const limitMs = options.timeoutMs === undefined ? Infinity : checkedMs("timeoutMs", options.timeoutMs);
     const beganMs = performance.now();
-    const wait = () => pause(Math.min(Math.max((performance.now() - beganMs) / 5, 10), 1_000), options.signal);
+    const wait = () => {
+      const waitedMs = performance.now() - beganMs;
+      if (waitedMs >= limitMs) {
+        throw new RaftschedError(status.DEADLINE_EXCEEDED, "DEADLINE_EXCEEDED", `job ${jobId} has no result yet`);
+      }
+      return pause(Math.min(Math.max(waitedMs / 5, 10), 1_000, limitMs - waitedMs), options.signal);
+    };
     let id = 0n;
     while (!id) {
       const request = { key: { case: "id", value: jobId }, read: LINEARIZABLE } as const;
@@ -127,45 +202,37 @@ export class Client extends Channels {
   /** Returns the result of one execution. Fails with NO_RESULT unless the execution has succeeded. */
   async result<T>(executionId: bigint, decode: Decoder<T>, options?: CallOptions): Promise<T> {
     const response = await this.call(ExecutionService.method.getResult, { executionId, read: LINEARIZABLE }, options);
-    return decode(response.result);
+    return decodeResult(decode, response.result, response.encoding);
   }
 }
 
-function jobOf(handler: string, options: JobOptions, needsSchedule: boolean): JobInit {
-  const { payload, contentType } = encodePayload(options.payload);
-  const job: JobInit = { ...options, handler, payload, contentType: options.contentType ?? contentType };
-  job.schedule = scheduleOf(options) ?? (needsSchedule ? { case: "delay", value: {} } : undefined);
-  job.runTimeout = duration("runTimeoutMs", options.runTimeoutMs) ?? options.runTimeout;
-  if (options.maxAttempts !== undefined || options.backoffMs !== undefined) {
-    if (options.retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
-    job.retry = { maxAttempts: options.maxAttempts, initialBackoff: duration("backoffMs", options.backoffMs) };
-  }
-  return job;
+function optionsOf(task: Task<unknown>, value: unknown, options: SendOptions): JobOptions {
+  if (typeof task.payload !== "function")
+    throw invalid("task", "must be made by task(); create takes a handler's name");
+  checkType("options", options, "an object");
+  if ("payload" in options) throw invalid("payload", "is the second argument, not an option");
+  const given = Object.entries(options).filter(([, option]) => option !== undefined);
+  return { ...encodePayload(value, task.payload), ...task.defaults, ...Object.fromEntries(given) };
 }
 
-function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs }: JobOptions): JobInit["schedule"] {
-  if ([schedule, runAt, delayMs, cron, everyMs].filter((given) => given !== undefined).length > 1) {
-    throw invalid("schedule", "give at most one of runAt, delayMs, cron, everyMs and schedule");
+function splitBulk(requests: CreateJobRequest[]): CreateJobRequest[][] {
+  const calls: CreateJobRequest[][] = [];
+  let bytes = Infinity;
+  for (const [index, request] of requests.entries()) {
+    let size: number;
+    try {
+      size = toBinary(CreateJobRequestSchema, request).length;
+    } catch (error) {
+      throw invalid(`jobs[${index}]`, String(error));
+    }
+    if (bytes + size > MAX_BULK_BYTES || calls.at(-1)?.length === MAX_BULK_JOBS) {
+      calls.push([]);
+      bytes = 0;
+    }
+    calls.at(-1)?.push(request);
+    bytes += size;
   }
-  if (cron !== undefined) return { case: "cron", value: { expression: cron, timeZone } };
-  if (timeZone !== undefined) throw invalid("timeZone", "needs cron");
-  if (everyMs !== undefined) return { case: "interval", value: { every: duration("everyMs", everyMs) } };
-  if (delayMs !== undefined) return { case: "delay", value: duration("delayMs", delayMs) ?? {} };
-  if (runAt === undefined) return schedule;
-  if (!(runAt instanceof Date) || Number.isNaN(runAt.getTime())) throw invalid("runAt", "is not a valid Date");
-  return { case: "runAt", value: timestampFromDate(runAt) };
-}
-
-function duration(field: string, ms: number | undefined) {
-  return ms === undefined ? undefined : durationFromMs(Math.round(checkedMs(field, ms)));
-}
-
-function encodePayload(payload: unknown) {
-  try {
-    return encode(payload);
-  } catch (error) {
-    throw invalid("payload", `neither bytes, string nor JSON: ${error}`);
-  }
+  return calls;
 }
 
 function jobFailed(jobId: bigint, how: string): RaftschedError {

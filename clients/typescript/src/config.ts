@@ -3,8 +3,9 @@
 import { hostname, userInfo } from "node:os";
 import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
+import { checkOptions, type Shape } from "./options.js";
 import { credentialsSource, type Tls } from "./tls.js";
-import { type TokenSource, tokenSource } from "./token.js";
+import { type TokenSource, tokenSource, type Warn } from "./token.js";
 
 /** How to connect to a cluster. Options that are not set are read from the environment. */
 export interface Config {
@@ -20,6 +21,31 @@ export interface Config {
   timeoutMs?: number;
 }
 
+/** A client accepts a worker's options too, so that a program can pass one object to both. */
+const OPTIONS: Shape = {
+  nodes: "a list of strings",
+  token: "a string",
+  tls: "an object",
+  caller: "a string",
+  timeoutMs: "a number",
+  queues: "a list of strings",
+  concurrency: "a number",
+  name: "a string",
+  graceMs: "a number",
+  stuckAfterMs: "a number",
+  logger: "anything",
+};
+const TLS_OPTIONS: Shape<Tls> = { authority: "anything", certificate: "anything", key: "anything" };
+
+/** Checks the options of a client or worker, and returns a plain copy of those for connections. */
+export function checkedConfig(options: Config): Config {
+  checkOptions(options, OPTIONS);
+  const { nodes, token, tls, caller, timeoutMs } = options;
+  if (tls) checkOptions(tls, TLS_OPTIONS, "tls");
+  const pems = tls && { authority: tls.authority, certificate: tls.certificate, key: tls.key };
+  return { nodes: nodes && [...nodes], token, tls: pems, caller, timeoutMs };
+}
+
 const DEV_NODES = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
 const CHANNEL_OPTIONS: ChannelOptions = {
   "grpc.max_receive_message_length": 64 << 20,
@@ -30,7 +56,10 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   // gRPC's default backoff grows to two minutes, but a restarted node should be used again within seconds.
   "grpc.initial_reconnect_backoff_ms": 100,
   "grpc.max_reconnect_backoff_ms": 2_000,
+  // A node may come back under its name with another address. The default is 30 s.
+  "grpc.dns_min_time_between_resolutions_ms": 1_000,
   "grpc.keepalive_time_ms": 10_000,
+  "grpc.keepalive_timeout_ms": 10_000,
   "grpc.keepalive_permit_without_calls": 1,
   // Without this option, a new channel could reuse a dead connection from the process-wide pool.
   "grpc.use_local_subchannel_pool": 1,
@@ -45,7 +74,7 @@ export class Dialer {
   readonly #caller: string;
   readonly token: TokenSource;
 
-  constructor({ nodes, token, tls, caller, timeoutMs = 30_000 }: Config) {
+  constructor({ nodes, token, tls, caller, timeoutMs = 30_000 }: Config, warn?: Warn) {
     const named = nodes ?? process.env.RAFTSCHED_NODES?.match(/[^\s,]+/g) ?? DEV_NODES;
     if (!named.length || !named.every((address) => /^[^\s"';/]+:\d+$/.test(address))) {
       throw invalid(nodes ? "nodes" : "RAFTSCHED_NODES", `${JSON.stringify(named)} is not a list of "host:port"`);
@@ -54,7 +83,7 @@ export class Dialer {
     this.timeoutMs = checkedMs("timeoutMs", timeoutMs);
     this.credentials = credentialsSource(tls);
     this.#caller = encodeURIComponent(caller || process.env.RAFTSCHED_CALLER || `${userName()}@${hostname()}`);
-    this.token = tokenSource(token);
+    this.token = tokenSource(token, warn);
   }
 
   /** Returns a new channel to one node. The channel connects at its first call. */

@@ -3,7 +3,8 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { type StatusObject, status } from "@grpc/grpc-js";
-import { CreateErrorSchema } from "./gen/raftsched/v1/job_pb.js";
+import { type CreateError, CreateErrorSchema } from "./gen/raftsched/v1/job_pb.js";
+import { mask } from "./masking.js";
 
 /** The stable name of an error. These are the common ones; docs/errors.md lists all that come from nodes. */
 export type Reason =
@@ -36,7 +37,7 @@ export class RaftschedError extends Error {
     readonly reason: Reason,
     message: string,
   ) {
-    super(message);
+    super(mask(message));
   }
 }
 
@@ -48,9 +49,17 @@ export function fromRpc({ code, details, metadata }: StatusObject): RaftschedErr
   const [encoded] = metadata.get("grpc-status-details-bin");
   // The stubs lack google.rpc.Status, but CreateError has the same fields and can decode it.
   const attached = encoded instanceof Uint8Array ? fromBinary(CreateErrorSchema, encoded).details : [];
-  const detail = (type: string) => attached.find(({ typeUrl }) => typeUrl.endsWith(`/google.rpc.${type}`))?.value;
+  return fromStatus({ code, message: details, details: attached });
+}
+
+export function fromStatus({
+  code,
+  message,
+  details,
+}: Pick<CreateError, "code" | "message" | "details">): RaftschedError {
+  const detail = (type: string) => details.find(({ typeUrl }) => typeUrl.endsWith(`/google.rpc.${type}`))?.value;
   const info = detail("ErrorInfo");
-  const error = new RaftschedError(code, textOf(info, 1) || status[code], details);
+  const error = new RaftschedError(code, textOf(info, 1) || String(status[code]), message);
   error.metadata = Object.fromEntries(fieldsOf(info, 3).map((entry) => [textOf(entry, 1), textOf(entry, 2)]));
   error.field = textOf(fieldsOf(detail("BadRequest"), 1)[0], 1) || undefined;
   return error;

@@ -1,21 +1,24 @@
 /** The object that a handler receives: the execution's metadata, and methods for progress, upstreams and dedup keys. */
 
-import { create } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
 import type { Client } from "./client.js";
 import { checkedMs } from "./config.js";
 import { invalid, RaftschedError } from "./errors.js";
 import { KeyBusy } from "./failures.js";
-import { DedupService } from "./gen/raftsched/v1/dedup_pb.js";
+import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "./gen/raftsched/v1/dedup_pb.js";
 import {
   type JobKind,
-  type LeaseBatch,
   type ProgressReport,
   ProgressReportSchema,
   type UpstreamExecution,
 } from "./gen/raftsched/v1/worker_pb.js";
-import { type Decoder, encodeResult } from "./values.js";
+import { mask } from "./masking.js";
+import { checkOptions } from "./options.js";
+import type { Batch } from "./session/batch.js";
+import { withoutBigints } from "./stringify.js";
+import { type Decoder, decodeResult, encodeResult } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
 
@@ -46,28 +49,45 @@ export class Execution {
   readonly job: JobKind;
   /** The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. */
   readonly upstreams: readonly UpstreamExecution[];
-  readonly #lastProgress: ProgressReport | undefined;
-  readonly #client: Client;
+  readonly #lastProgress: Batch["header"]["progress"];
+  readonly #backend: Backend;
   readonly #attempt: AttemptState;
 
-  constructor(batch: LeaseBatch, index: number, client: Client, attempt: AttemptState) {
+  constructor(batch: Batch, index: number, backend: Backend, attempt: AttemptState) {
     this.id = batch.executionIds[index] as bigint;
     this.jobId = batch.jobIds[index] as bigint;
-    this.scheduledFor = new Date(Number(batch.scheduledForMs[index]));
+    this.scheduledFor = new Date(batch.scheduledForMs[index] as number);
     this.idempotencyKey = `${this.jobId}@${batch.scheduledForMs[index]}`;
     this.attempt = batch.attempts[index] ?? 1;
-    this.token = batch.token;
-    this.job = batch.kinds[batch.kindIndexes[index] ?? 0] as JobKind;
-    const upstreams = batch.upstreams.find(({ executionId }) => executionId === this.id);
+    this.token = batch.header.token;
+    this.job = batch.kind(index);
+    const upstreams = batch.upstreams.get(this.id);
     this.upstreams = upstreams ? [...upstreams.executions, ...upstreams.others] : [];
-    this.#lastProgress = batch.progress[String(this.id)];
-    this.#client = client;
+    this.#lastProgress = batch.header.progress;
+    this.#backend = backend;
     this.#attempt = attempt;
   }
 
   /** Aborts when the handler should stop. Its reason is an ExecutionStopped. */
   get signal(): AbortSignal {
-    return this.#attempt.controller.signal;
+    return this.#attempt.signal;
+  }
+
+  /**
+   * Aborts as soon as the worker begins to stop. The handler may use the grace period, or save its progress and throw
+   * the signal's reason: that is a Snooze, so another worker continues at once.
+   */
+  get draining(): AbortSignal {
+    return this.#attempt.draining;
+  }
+
+  /** A client with the worker's addresses and token. The worker closes it. */
+  get client(): Client {
+    return this.#backend.client;
+  }
+
+  toJSON(): Record<string, unknown> {
+    return withoutBigints(this);
   }
 
   /**
@@ -75,20 +95,23 @@ export class Execution {
    * JSON. The dashboard shows a numeric value with a total as a bar. The worker sends the latest report once per
    * second, and when the attempt ends.
    */
-  progress(value: unknown, { total = 0, message = "" }: { total?: number; message?: string } = {}): void {
-    const encoded = Buffer.from(JSON.stringify(value) ?? "null");
+  progress(value: unknown, options: { total?: number; message?: string } = {}): void {
+    checkOptions(options, { total: "a number", message: "anything" });
+    const { total = 0, message = "" } = options;
+    const encoded = new TextEncoder().encode(JSON.stringify(value) ?? "null");
     if (encoded.length > MAX_PROGRESS_BYTES) {
       throw invalid("value", `has ${encoded.length} bytes as JSON, and the limit is ${MAX_PROGRESS_BYTES}`);
     }
     if (!Number.isFinite(total) || total < 0) throw invalid("total", "must be a finite number of at least 0");
     const sequence = (this.#attempt.progress?.sequence ?? 0n) + 1n;
-    const report = { value: encoded, total, message: String(message).slice(0, 1_000), sequence };
-    this.#attempt.progress = create(ProgressReportSchema, report);
+    const report = { value: encoded, total, message: mask(String(message)).slice(0, 1_000), sequence };
+    this.#attempt.report(create(ProgressReportSchema, report));
   }
 
   /** Returns the latest progress value that an earlier attempt reported, if any. Pass `json()` as the decoder. */
   lastProgress<T>(decode: Decoder<T>): T | undefined {
-    return this.#lastProgress && decode(this.#lastProgress.value);
+    const report = this.#lastProgress[String(this.id)];
+    return report && decode(report.value);
   }
 
   /** Returns the result of an upstream, given its step name or job id. Fails with NO_RESULT unless it has succeeded. */
@@ -98,7 +121,7 @@ export class Execution {
     if (!found.executionId) {
       throw new RaftschedError(status.FAILED_PRECONDITION, "NO_RESULT", `the upstream "${upstream}" has not run`);
     }
-    return this.#client.result(found.executionId, decode, { signal: this.signal });
+    return this.#backend.result(found.executionId, decode, { signal: this.signal });
   }
 
   /**
@@ -106,21 +129,23 @@ export class Execution {
    * instead. After an error or a lost lease, the next attempt takes over the key and calls `work` again, although the
    * earlier call may have done a part of the work. Throws KeyBusy while another attempt has claimed the key.
    */
-  async dedup<T>(decode: Decoder<T>, work: () => T | Promise<T>, { key, keepMs }: Key = {}): Promise<T> {
+  async dedup<T>(decode: Decoder<T>, work: () => T | Promise<T>, options: Key = {}): Promise<T> {
+    checkOptions(options, { key: "a string", keepMs: "a number" });
+    const { key, keepMs } = options;
     const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
     const keep = keepMs === undefined ? undefined : durationFromMs(Math.round(checkedMs("keepMs", keepMs)));
     const request = { ...owned, executionId: this.id, keep };
-    const claim = await this.#client.call(DedupService.method.claim, request, { signal: this.signal });
-    if (claim.completed) return decode(claim.result);
+    const claim = await this.#backend.claim(request, this.signal);
+    if (claim.completed) return decodeResult(decode, claim.result);
     if (!claim.claimed) throw new KeyBusy(owned.key);
     const value = await work();
     let result: Uint8Array | undefined;
     try {
-      result = encodeResult(value);
+      result = encodeResult(value, decode).data;
     } finally {
       // The key is completed even if the handler was stopped or the result cannot be stored, so that the work is not
       // repeated.
-      await this.#client.call(DedupService.method.complete, { ...owned, result });
+      await this.#backend.complete({ ...owned, result });
     }
     return value;
   }
@@ -128,6 +153,18 @@ export class Execution {
 
 /** The part of an attempt that the handler and the worker share. */
 export interface AttemptState {
-  readonly controller: AbortController;
-  progress?: ProgressReport;
+  readonly signal: AbortSignal;
+  readonly draining: AbortSignal;
+  readonly progress?: ProgressReport;
+  report(progress: ProgressReport): void;
+}
+
+/** What an execution needs from the cluster. In a handler's test, it is kept in memory. */
+export interface Backend extends Pick<Client, "result"> {
+  readonly client: Client;
+  claim(
+    request: MessageInitShape<typeof ClaimRequestSchema>,
+    signal: AbortSignal,
+  ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result">>;
+  complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<unknown>;
 }

@@ -1,6 +1,7 @@
 /** The errors that handlers throw to control retries, and the conversion of any thrown value to a failure report. */
 
 import { inspect, types } from "node:util";
+import { mask } from "./masking.js";
 
 const LONGEST_DELAY_MS = 30 * 24 * 3_600_000;
 const MAX_CAUSES = 4;
@@ -43,6 +44,20 @@ export class KeyBusy extends Snooze {
   }
 }
 
+/** Releases a lease because its worker is stopping. It is the reason of `Execution.draining`. */
+export class Shutdown extends Snooze {
+  override name = "raftsched.Shutdown";
+
+  constructor() {
+    super(1, "the worker is shutting down");
+  }
+}
+
+/** Node's own functions wrap a signal's reason in an AbortError. This returns the reason, if it is a Shutdown. */
+export function unwrapShutdown(thrown: unknown): unknown {
+  return isError(thrown) && thrown.name === "AbortError" && thrown.cause instanceof Shutdown ? thrown.cause : thrown;
+}
+
 /** Why a handler was stopped. The worker still reports the handler's own outcome only after CANCELLED. */
 export type StopReason = "CANCELLED" | "RUN_TIMEOUT" | "LEASE_LOST" | "REPLACED" | "SHUTDOWN";
 
@@ -64,10 +79,10 @@ export function failureOf(thrown: unknown) {
   const classes = new Set<string>();
   if (thrown instanceof Error && thrown.name !== "Error") classes.add(String(thrown.name));
   for (let kind = thrown; kind instanceof Error; kind = Object.getPrototypeOf(kind)) classes.add(kind.constructor.name);
-  const [errorClass, ...bases] = [...classes.add("Error")].filter(Boolean).map((name) => name.slice(0, 200));
+  const [errorClass, ...bases] = [...classes.add("Error")].filter(Boolean).map((name) => mask(name).slice(0, 200));
   const delayMs = thrown instanceof RetryAfter || thrown instanceof Snooze ? Math.ceil(thrown.delayMs) || 1 : 0;
   return {
-    error: (thrown instanceof Snooze ? thrown.message : textOf(thrown)).slice(0, 4096),
+    error: mask(thrown instanceof Snooze ? thrown.message : textOf(thrown)).slice(0, 4096),
     errorClass,
     errorBases: bases.slice(0, 15),
     permanent: thrown instanceof PermanentError,

@@ -1,12 +1,16 @@
 /** Registers jobs with a raftsched cluster, and runs them. The generated messages are in `raftsched/v1/*`. */
 
 export type { CallOptions } from "./channels.js";
-export { Client, type JobOptions, type Step } from "./client.js";
+export { Client, type NewJob, SomeJobsFailed, type Step } from "./client.js";
 export type { Config } from "./config.js";
 export { RaftschedError, type Reason } from "./errors.js";
 export type { Execution, Key } from "./execution.js";
 export { ExecutionStopped, KeyBusy, PermanentError, RetryAfter, Snooze, type StopReason } from "./failures.js";
 export { type Job, JobState } from "./gen/raftsched/v1/job_pb.js";
+export type { JobOptions } from "./job-options.js";
+export { type SendOptions, type Task, type TaskOptions, task } from "./task.js";
 export type { Tls } from "./tls.js";
 export { bytes, type Decoder, json, text } from "./values.js";
-export { type Logger, Worker, type WorkerOptions } from "./worker/worker.js";
+export type { ErrorHook, Logger, Middleware } from "./worker/handlers.js";
+export { type TestOptions, testExecution } from "./worker/testing.js";
+export { Worker, type WorkerOptions } from "./worker/worker.js";

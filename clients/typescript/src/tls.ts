@@ -42,7 +42,9 @@ export function credentialsSource(given: Tls | undefined): () => ChannelCredenti
 
 function credentialsOf({ authority: ca, key, certificate }: Tls): ChannelCredentials {
   try {
-    return credentials.createSsl(ca, key, certificate);
+    // A Buffer reaches the session thread as a plain Uint8Array.
+    const buffer = (pem?: Uint8Array) => pem && Buffer.from(pem);
+    return credentials.createSsl(buffer(ca), buffer(key), buffer(certificate));
   } catch (error) {
     throw invalid("tls", `needs PEM files, and a key that matches the certificate: ${error}`);
   }

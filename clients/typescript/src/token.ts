@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { invalid } from "./errors.js";
+import { registerToken } from "./masking.js";
 
 const FILE_VARIABLE = "RAFTSCHED_TOKEN_FILE";
 const READ_EVERY_MS = 1_000;
@@ -10,27 +11,39 @@ const TOKEN = /^[!-~]*$/;
 /** Returns the current token. It reads the token file at most once a second, or at once with `reload`. */
 export type TokenSource = (reload?: boolean) => string;
 
-export function tokenSource(given: string | undefined): TokenSource {
+export type Warn = (text: string) => void;
+
+export function tokenSource(given: string | undefined, warn: Warn = (text) => process.emitWarning(text)): TokenSource {
   const variable = tokenVariable();
   let token = (given ?? process.env[variable] ?? "").trim();
   if (!TOKEN.test(token)) throw invalid("token", "must be ASCII characters without spaces");
+  registerToken(token);
   const path = process.env[FILE_VARIABLE];
-  if (token && given === undefined && path && !holdsToken(path, token)) {
-    process.emitWarning(`${FILE_VARIABLE} is ignored, because ${variable} is set too; unset one of them`);
-  }
   if (token || given !== undefined || !path) return () => token;
   token = readToken(path);
   let readMs = performance.now();
+  // The last error of a reload, so that each is logged once.
+  let problem = "";
   return (reload = false) => {
     if (!reload && performance.now() - readMs < READ_EVERY_MS) return token;
     readMs = performance.now();
     try {
       token = readToken(path);
-    } catch {
-      // The file is probably being replaced. The previous token stays in use until the next read.
+      problem = "";
+    } catch (error) {
+      const { message } = error as Error;
+      if (message !== problem) warn(`the earlier token stays in use: ${message}`);
+      problem = message;
     }
     return token;
   };
+}
+
+export function warnIfFileIsIgnored(given: string | undefined, token: string): void {
+  const [variable, path] = [tokenVariable(), process.env[FILE_VARIABLE]];
+  if (given === undefined && process.env[variable]?.trim() && path && !holdsToken(path, token)) {
+    process.emitWarning(`${FILE_VARIABLE} is ignored, because ${variable} is set too; unset one of them`);
+  }
 }
 
 /** Names the variable with the access token. In a shell job's command, RAFTSCHED_TOKEN holds the fencing token. */
@@ -62,8 +75,10 @@ export function readNamedFile(variable: string, path: string): Buffer {
 function readToken(path: string): string {
   const [token, ...more] = tokenWords(decodeText(readNamedFile(FILE_VARIABLE, path)));
   if (!token || more.length || !TOKEN.test(token)) {
-    throw invalid(FILE_VARIABLE, "must name a file that holds one token and nothing else");
+    const found = token ? "" : ", but the file is empty or has only comments";
+    throw invalid(FILE_VARIABLE, `must name a file that holds one token and nothing else${found}`);
   }
+  registerToken(token);
   return token;
 }
 

@@ -1,15 +1,33 @@
 /** Encodes and decodes payloads and results. Bytes are unchanged, a string is text, and any other value is JSON. */
 
+import { isUint8Array } from "node:util/types";
 import { PermanentError, ResultTooLarge } from "./failures.js";
+import { ResultEncoding as Encoding } from "./gen/raftsched/v1/execution_pb.js";
 
 const MAX_RESULT_BYTES = 64 << 10;
+const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
+const UTF8_WITHOUT_BOM = new TextDecoder();
 
 /** Turns the bytes of a payload or result into a value, or throws. */
 export type Decoder<T> = (encoded: Uint8Array) => T;
 
+export interface Encoded {
+  readonly data: Uint8Array;
+  readonly encoding: Encoding;
+}
+
+export const NO_VALUE: Encoded = { data: new Uint8Array(), encoding: Encoding.UNSPECIFIED };
+export const CONTENT_TYPES: Partial<Record<Encoding, string>> = {
+  [Encoding.TEXT]: "text/plain; charset=utf-8",
+  [Encoding.JSON]: "application/json",
+};
+
+/** The decoders that `json` has made, each with its validation function. */
+const jsonChecks = new WeakMap<Decoder<unknown>, (value: unknown) => unknown>();
+
 export const bytes: Decoder<Uint8Array> = (encoded) => encoded;
 
-export const text: Decoder<string> = (encoded) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(encoded);
+export const text: Decoder<string> = (encoded) => UTF8.decode(encoded);
 
 /**
  * Returns a decoder for JSON. Empty input decodes to `undefined`. Pass a function, such as a schema's `parse`, to
@@ -18,28 +36,92 @@ export const text: Decoder<string> = (encoded) => new TextDecoder("utf-8", { ign
  * @example json<{ name: string }>()
  */
 export function json<T = unknown>(check: (value: unknown) => T = (value) => value as T): Decoder<T> {
-  return (encoded) => check(encoded.length ? JSON.parse(new TextDecoder().decode(encoded)) : undefined);
+  const decoder: Decoder<T> = (encoded) => check(parse(encoded));
+  jsonChecks.set(decoder, check);
+  return decoder;
 }
 
-export function encode(value: unknown): { payload: Uint8Array; contentType: string } {
-  if (value === undefined) return { payload: new Uint8Array(), contentType: "" };
-  if (value instanceof Uint8Array) return { payload: value, contentType: "" };
-  if (typeof value === "string") return { payload: Buffer.from(value), contentType: "text/plain; charset=utf-8" };
-  return { payload: Buffer.from(JSON.stringify(value)), contentType: "application/json" };
+/** Encodes a value. If it is known that `json()` will read it, a string becomes JSON too. */
+export function encode(value: unknown, reader?: Decoder<unknown>): Encoded {
+  if (value === undefined) return NO_VALUE;
+  if (isUint8Array(value)) return { data: value, encoding: Encoding.BYTES };
+  if (typeof value === "string" && !(reader && jsonChecks.has(reader))) {
+    return { data: Buffer.from(value), encoding: Encoding.TEXT };
+  }
+  // A Buffer has its own `toJSON`, which runs first. It keeps that form, which `Buffer.from` reads.
+  const written = JSON.stringify(value, (_, part) =>
+    isUint8Array(part) ? Buffer.from(part).toString("base64") : part,
+  );
+  return { data: Buffer.from(written), encoding: Encoding.JSON };
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */
-export function encodeResult(value: unknown): Uint8Array {
-  let result: Uint8Array;
+export function encodeResult(value: unknown, reader?: Decoder<unknown>): Encoded {
+  let result: Encoded;
   try {
-    result = encode(value).payload;
+    result = encode(value, reader);
   } catch (error) {
     throw new PermanentError(`the result is not JSON: ${error}`);
   }
-  if (result.length > MAX_RESULT_BYTES) {
+  if (result.data.length > MAX_RESULT_BYTES) {
     throw new ResultTooLarge(
-      `the result has ${result.length} bytes, and the limit is ${MAX_RESULT_BYTES}: store it elsewhere`,
+      `the result has ${result.data.length} bytes, and the limit is ${MAX_RESULT_BYTES}: store it elsewhere`,
     );
   }
   return result;
+}
+
+export function decodePayload<T>(decode: Decoder<T>, data: Uint8Array, contentType: string): T {
+  if (decode === text && /^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(contentType)) return unquoted(data) as T;
+  return /^\s*text\//i.test(contentType) ? decodeText(decode, data, () => true) : decode(data);
+}
+
+export function decodeResult<T>(decode: Decoder<T>, data: Uint8Array, encoding = Encoding.UNSPECIFIED): T {
+  if (encoding === Encoding.BYTES) return decode(data);
+  if (encoding === Encoding.TEXT) return decodeText(decode, data, (value) => typeof value === "object" && !!value);
+  if (encoding === Encoding.UNSPECIFIED) return data.length ? decodeText(decode, data, () => true) : decode(data);
+  if (decode === text) return unquoted(data) as T;
+  return decode(decode === bytes && encoding === Encoding.JSON_BYTES ? Buffer.from(unquoted(data), "base64") : data);
+}
+
+/**
+ * Decodes what was sent as text. For `json()`, text that parses is ambiguous: it is a string, or JSON that its sender
+ * has stringified. `isStringified` decides, and the other reading is used if the validation refuses the first.
+ */
+function decodeText<T>(decode: Decoder<T>, data: Uint8Array, isStringified: (parsed: unknown) => boolean): T {
+  const check = jsonChecks.get(decode) as ((value: unknown) => T) | undefined;
+  if (!check) return decode(data);
+  const parsed = parseIfJson(data);
+  if (parsed === undefined) return check(text(data));
+  const errors = [];
+  for (const reading of isStringified(parsed) ? [parsed, text(data)] : [text(data), parsed]) {
+    try {
+      return check(reading);
+    } catch (error) {
+      errors.push(error);
+    }
+  }
+  throw errors[0];
+}
+
+function unquoted(data: Uint8Array): string {
+  const parsed = parseIfJson(data);
+  return typeof parsed === "string" ? parsed : text(data);
+}
+
+function parse(data: Uint8Array): unknown {
+  return data.length ? JSON.parse(UTF8_WITHOUT_BOM.decode(data)) : undefined;
+}
+
+function parseIfJson(data: Uint8Array): unknown {
+  try {
+    return parse(data);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Whether the decoder is known to keep no reference to its input. */
+export function isCopying(decode: Decoder<unknown>): boolean {
+  return decode === text || jsonChecks.has(decode);
 }

@@ -1,6 +1,8 @@
 /** The suite's program in TypeScript; __init__.py describes it. */
 
+import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   bytes,
@@ -19,7 +21,7 @@ import {
 import { EventService } from "raftsched/v1/event";
 import { JobService } from "raftsched/v1/job";
 
-const queue = "conformance";
+const queue = process.env.QUEUE ?? "conformance";
 const say = (...words: unknown[]) => console.log(words.join(" "));
 
 class Declined extends Error {
@@ -27,8 +29,44 @@ class Declined extends Error {
   request = { headers: { authorization: "a-secret" } };
 }
 
+class PaymentError extends Error {}
+class CardDeclined extends PaymentError {}
+
+/** Converts between a kind's notation and its native value. */
+interface Kind {
+  decode: Decoder<unknown>;
+  native(notation: unknown): unknown;
+  notation(native: unknown): unknown;
+}
+
+type Named<Data> = { name: string; data: Data };
+const same = (value: unknown) => value;
+const fromHex = (hex: string) => new Uint8Array(Buffer.from(hex, "hex"));
+const toHex = (data: Uint8Array) => Buffer.from(data).toString("hex");
+const kinds: Record<string, Kind> = {
+  text: { decode: text, native: same, notation: same },
+  bytes: { decode: bytes, native: fromHex, notation: toHex },
+  json: { decode: json(), native: same, notation: same },
+  record: {
+    decode: json((value) => {
+      const { name, data } = value as Named<string>;
+      return { name, data: Buffer.from(data, "base64") };
+    }),
+    native: ({ name, data }: Named<string>) => ({ name, data: fromHex(data) }),
+    notation: ({ name, data }: Named<Uint8Array>) => ({ name, data: toHex(data) }),
+  },
+};
+
+const aborted = async (signal: AbortSignal) => signal.aborted || once(signal, "abort");
+
 function worker(): Worker {
-  const app = new Worker({ queues: [queue], concurrency: 4, graceMs: Number(process.env.GRACE_MS ?? 60_000) });
+  const app = new Worker({
+    queues: [queue],
+    concurrency: Number(process.env.SLOTS ?? 4) || undefined,
+    graceMs: Number(process.env.GRACE_MS ?? 60_000),
+    stuckAfterMs: Number(process.env.STUCK_AFTER_MS) || undefined,
+    logger: { info: console.error, warn: console.error },
+  });
   const handle = <T>(name: string, decode: Decoder<T>, handler: (payload: T, execution: Execution) => unknown) =>
     app.handle(name, decode, (payload, execution) => {
       say("begin", execution.id);
@@ -52,6 +90,8 @@ function worker(): Worker {
       later: new RetryAfter(90_000, "declined"),
       snooze: new Snooze(60_000),
       odd: new Error("wrapped", { cause: new Declined("declined") }),
+      derived: new CardDeclined("declined"),
+      leak: new Error(`declined: ${process.env.RAFTSCHED_TOKEN}`),
       crash: "declined \ud800",
     }[how];
   });
@@ -72,7 +112,67 @@ function worker(): Worker {
     if (execution.attempt <= failures) throw new RetryAfter(0);
     return result;
   });
+  handle("compute", json<number>(), async (ms) => {
+    await sleep(0);
+    for (const end = performance.now() + ms; performance.now() < end; );
+  });
+  handle("block", text, (path) => {
+    while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  });
+  handle("hang", bytes, () => new Promise(() => {}));
+  handle("long", json<{ stops: number; then: string }>(), async ({ stops, then }, execution) => {
+    const outlived = execution.lastProgress(json<number>()) ?? 0;
+    if (outlived === stops) return outlived;
+    execution.progress(outlived);
+    await aborted(execution.draining);
+    say("draining", execution.id);
+    if (then !== "yield") {
+      await aborted(execution.signal);
+      say("stopped", execution.id, execution.signal.reason.reason);
+      await sleep(50);
+    }
+    execution.progress(outlived + 1);
+    if (then === "raise") throw new PermanentError("stopped");
+    if (then !== "return") throw new Snooze(then === "yield" ? 1 : 60_000);
+  });
+  handle("consume", bytes, (payload) => structuredClone(payload, { transfer: [payload.buffer as ArrayBuffer] }));
+  handle("register", bytes, () => {
+    try {
+      app.handle("late", bytes, same);
+      return "accepted";
+    } catch {
+      return "refused";
+    }
+  });
+  for (const [name, { decode, native, notation }] of Object.entries(kinds)) {
+    handle(`take.${name}`, decode, (value) => ({ value: notation(value) }));
+    handle(`give.${name}`, json<{ value: unknown }>(), ({ value }) => native(value));
+    handle(`keep.${name}`, json<{ key: string; value: unknown }>(), async ({ key, value }, execution) => ({
+      value: notation(await execution.dedup(decode, () => native(value), { key })),
+    }));
+  }
   return app;
+}
+
+async function calls(client: Client): Promise<void> {
+  for await (const line of createInterface({ input: process.stdin })) {
+    const { send, read, queue, kind, value } = JSON.parse(line);
+    const { decode, native, notation } = kinds[kind];
+    try {
+      if (send) say((await client.create(send, { queue, payload: native(value) })).id);
+      else say(JSON.stringify({ value: notation(await client.waitResult(BigInt(read), decode)) }));
+    } catch (error) {
+      say("error", ...(error instanceof RaftschedError ? [error.reason, error.field] : [error]));
+    }
+  }
+}
+
+async function misspell(what: string): Promise<void> {
+  const options: object = { colour: "red" };
+  if (what === "job") await new Client().create("echo", options);
+  if (what === "client") new Client(options);
+  if (what === "worker") new Worker(options);
+  say("accepted");
 }
 
 async function tour(client: Client, namespace: string): Promise<void> {
@@ -114,6 +214,9 @@ try {
   const [mode, name, timeoutMs] = process.argv.slice(2);
   if (mode === "worker") await worker().run();
   if (mode === "tour") await tour(new Client(), name);
+  if (mode === "calls") await calls(new Client({ timeoutMs: Number(name) }));
+  if (mode === "misspell") await misspell(name);
+  if (mode === "list") for await (const job of new Client().jobs()) say(job.id);
   if (mode === "wait") say(await new Client().waitResult(BigInt(name), text));
   if (mode === "create") {
     const client = new Client({ timeoutMs: Number(timeoutMs) });

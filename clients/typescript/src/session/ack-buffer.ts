@@ -1,8 +1,9 @@
 /** The ack buffer: holds outcomes and progress reports, and resends them until a node has confirmed them. */
 
-import type { FailureReport } from "../failures.js";
-import type { Confirm, ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
+import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
+import type { Lease } from "./leases.js";
+import { messageOf, type Report } from "./reports.js";
 import { RoundRobin, type Stream } from "./stream.js";
 
 /** A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream. */
@@ -11,14 +12,6 @@ export const MAX_PER_MESSAGE = 1_000;
 const MAX_UNCONFIRMED = 8;
 const CONFIRM_TIMEOUT_MS = 6_000;
 const RETRY_PAUSE_MS = 100;
-
-/** The outcome of an attempt. Without `outcome`, it is only a progress report. */
-export interface Report {
-  token: bigint;
-  executionId: bigint;
-  progress?: ProgressReport;
-  outcome?: { startedMs: bigint; endedMs: bigint; result?: Uint8Array; failure?: FailureReport; confirmed(): void };
-}
 
 interface Sent {
   reports: Report[];
@@ -32,6 +25,15 @@ export class AckBuffer {
   readonly #roundRobin = new RoundRobin();
   #sequence = 0n;
   #pausedUntilMs = 0;
+  /** The reports that were sent more than once. */
+  readonly #repeated = new WeakSet<Report>();
+
+  constructor(private readonly onOutcomeConfirmed: (lease: Lease) => void) {}
+
+  /** Whether so many reports wait to be sent that the worker should prefetch no more work. */
+  get isBackedUp(): boolean {
+    return this.#unsent.length > MAX_PER_MESSAGE;
+  }
 
   get empty(): boolean {
     return !this.#unsent.length && !this.#unconfirmed.size;
@@ -62,17 +64,24 @@ export class AckBuffer {
     }
   }
 
-  onConfirm({ sequence, retry }: Confirm): void {
+  /** Returns how many results the cluster has rejected. A repeated one does not count: its first copy may be stored. */
+  onConfirm({ sequence, retry, staleExecutionIds }: Confirm): number {
     if (retry) {
       this.#requeue(sequence);
       this.#pausedUntilMs = nowMs() + RETRY_PAUSE_MS;
     }
-    for (const { outcome } of this.#unconfirmed.get(sequence)?.reports ?? []) outcome?.confirmed();
+    const reports = this.#unconfirmed.get(sequence)?.reports ?? [];
+    for (const { lease, result, failure } of reports) if (result || failure) this.onOutcomeConfirmed(lease);
     this.#unconfirmed.delete(sequence);
+    const stale = new Set(staleExecutionIds);
+    const isRejected = (one: Report) => one.result && stale.has(one.lease.executionId) && !this.#repeated.has(one);
+    return stale.size && reports.filter(isRejected).length;
   }
 
   #requeue(sequence: bigint): void {
-    this.#unsent = [...(this.#unconfirmed.get(sequence)?.reports ?? []), ...this.#unsent];
+    const reports = this.#unconfirmed.get(sequence)?.reports ?? [];
+    for (const report of reports) this.#repeated.add(report);
+    this.#unsent = [...reports, ...this.#unsent];
     this.#unconfirmed.delete(sequence);
   }
 
@@ -81,42 +90,17 @@ export class AckBuffer {
    * successes and progress. The oldest report decides which kind is taken.
    */
   #take(): Report[] {
-    const failures = Boolean(this.#unsent[0]?.outcome?.failure);
+    const failures = Boolean(this.#unsent[0]?.failure);
     const taken: Report[] = [];
     let bytes = 0;
     this.#unsent = this.#unsent.filter((report) => {
-      const { outcome, progress } = report;
-      if (Boolean(outcome?.failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE)
-        return true;
-      for (const part of [outcome?.result, outcome?.failure?.error, progress?.value, progress?.message]) {
-        bytes += part?.length ?? 0;
-      }
+      const { result, failure, progress } = report;
+      if (Boolean(failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE) return true;
+      bytes += result?.data.length ?? failure?.error.length ?? 0;
+      if (progress) bytes += progress.value.length + progress.message.length;
       taken.push(report);
       return false;
     });
     return taken;
   }
-}
-
-function messageOf(sequence: bigint, reports: Report[]) {
-  const notes = reports.flatMap(({ token, executionId, progress }) =>
-    progress ? { token, executionId, progress } : [],
-  );
-  const ended = reports.flatMap(({ token, executionId, outcome }) =>
-    outcome ? { token, executionId, ...outcome } : [],
-  );
-  if (ended[0]?.failure) {
-    const failures = ended.map(({ failure, ...attempt }) => ({ ...attempt, ...failure }));
-    return { case: "fail", value: { sequence, failures, notes } } as const;
-  }
-  const byToken = new Map<bigint, typeof ended>();
-  for (const one of ended) byToken.get(one.token)?.push(one) ?? byToken.set(one.token, [one]);
-  const leases = [...byToken].map(([token, all]) => ({
-    token,
-    executionIds: all.map((one) => one.executionId),
-    startedMs: all.map((one) => one.startedMs),
-    endedMs: all.map((one) => one.endedMs),
-    results: all.some((one) => one.result?.length) ? all.map((one) => one.result ?? new Uint8Array()) : [],
-  }));
-  return { case: "ack", value: { sequence, leases, notes } } as const;
 }

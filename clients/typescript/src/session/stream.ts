@@ -1,6 +1,7 @@
 /** A worker's connection to one node. */
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type ClientDuplexStream, type StatusObject, status } from "@grpc/grpc-js";
 import { pathOf } from "../channels.js";
 import type { Dialer } from "../config.js";
@@ -11,9 +12,11 @@ import {
   WorkerMessageSchema,
   WorkerService,
 } from "../gen/raftsched/v1/worker_pb.js";
+import { Batch } from "./batch.js";
 
-type Outgoing = MessageInitShape<typeof WorkerMessageSchema>["message"];
-export type Incoming = ServerMessage["message"];
+/** A WorkerMessage, which may already be encoded. */
+export type Outgoing = Uint8Array | MessageInitShape<typeof WorkerMessageSchema>["message"];
+export type Incoming = ServerMessage["message"] | { case: "batch"; value: Batch };
 
 export interface Heartbeat {
   sequence: bigint;
@@ -93,9 +96,16 @@ export class RoundRobin {
 }
 
 function serialize(message: Outgoing): Buffer {
+  if (message instanceof Uint8Array) return Buffer.from(message);
   return Buffer.from(toBinary(WorkerMessageSchema, create(WorkerMessageSchema, { message })));
 }
 
 function deserialize(encoded: Buffer): Incoming {
+  for (const reader = new BinaryReader(encoded); reader.pos < reader.len; ) {
+    const [number, type] = reader.tag();
+    if (number === ServerMessageSchema.field.leaseBatch.number)
+      return { case: "batch", value: new Batch(reader.bytes()) };
+    reader.skip(type, number);
+  }
   return fromBinary(ServerMessageSchema, encoded).message;
 }

@@ -1,26 +1,34 @@
 /** Implements the worker's side of docs/worker-protocol.md: streams, heartbeats, credit and graceful shutdown. */
 
+import type { MessagePort } from "node:worker_threads";
 import { status } from "@grpc/grpc-js";
 import { backOff, FIRST_PAUSE_MS, LONGEST_PAUSE_MS, pause } from "../channels.js";
-import { Client } from "../client.js";
-import { type Config, Dialer } from "../config.js";
-import type { RaftschedError } from "../errors.js";
+import { Dialer } from "../config.js";
+import { RaftschedError } from "../errors.js";
 import type { Welcome } from "../gen/raftsched/v1/worker_pb.js";
-import { AckBuffer } from "./ack-buffer.js";
+import { mask } from "../masking.js";
 import { noticeSuspension, nowMs } from "./clock.js";
-import { Leases, type Settings } from "./leases.js";
+import { Credit } from "./credit.js";
+import { Leases } from "./leases.js";
+import {
+  type Liveness,
+  type Settings,
+  SHUTDOWN_STEP_TIMEOUT_MS,
+  TICK_MS,
+  type ToHandlers,
+  type ToSession,
+} from "./shared.js";
 import { type Heartbeat, type Incoming, RoundRobin, Stream } from "./stream.js";
+import { Watchdog } from "./watchdog.js";
 
-/** The interval at which timeouts are checked. */
-const TICK_MS = 50;
 /**
  * Outcomes and credit are batched for this long, which keeps a stream below the nodes' limit of 4,000 messages per
  * second.
  */
 const FLUSH_MS = 2;
+/** A worker that has prefetched much can wait longer, and so send fewer messages. */
+const BULK_FLUSH_MS = 10;
 const WELCOME_TIMEOUT_MS = 5_000;
-/** During shutdown, stopped handlers have this long to clean up, and the Goodbye message has this long to arrive. */
-const SHUTDOWN_STEP_TIMEOUT_MS = 2_000;
 const REFUSALS = [status.INVALID_ARGUMENT, status.UNAUTHENTICATED, status.PERMISSION_DENIED];
 
 /**
@@ -30,8 +38,10 @@ const REFUSALS = [status.INVALID_ARGUMENT, status.UNAUTHENTICATED, status.PERMIS
 export class Session {
   readonly #settings: Settings;
   readonly #dialer: Dialer;
-  readonly #client: Client;
-  readonly #ackBuffer = new AckBuffer();
+  readonly #liveness: Liveness;
+  readonly #port: MessagePort;
+  readonly #watchdog: Watchdog;
+  readonly #credit = new Credit();
   readonly #leases: Leases;
   /** Aborts when no further stream may open. */
   readonly #closed = new AbortController();
@@ -47,46 +57,79 @@ export class Session {
   #lastHeartbeat: Heartbeat = { sequence: 0n, sentMs: 0 };
   #renewed = 0n;
   #draining = false;
+  /** Set when stuck handlers end the worker. */
+  #stuckError?: RaftschedError;
+  /** The latest token that the handler thread was given to mask. */
+  #token = "";
   #flushTimer?: NodeJS.Timeout;
 
-  constructor(config: Config, settings: Settings) {
+  constructor(settings: Settings, liveness: Liveness, port: MessagePort) {
     this.#settings = settings;
-    this.#dialer = new Dialer(config);
-    this.#client = new Client(config);
-    this.#leases = new Leases(settings, this.#client, this.#ackBuffer, () => this.#changed());
+    this.#liveness = liveness;
+    this.#port = port;
+    this.#dialer = new Dialer(settings.config, (text) => this.#warn(text));
+    this.#watchdog = new Watchdog(settings, liveness, (text) => this.#warn(text));
+    this.#leases = new Leases(settings.concurrency, this.#credit, (message) => this.#post(message));
+    port.on("message", (message) => this.#onHandlerMessage(message));
   }
 
-  async serve(stop: AbortSignal): Promise<void> {
+  /** Serves until the worker has drained or failed, and then posts "closed". */
+  async serve(): Promise<void> {
     const ticker = setInterval(() => this.#tick(), TICK_MS);
     const connections = Promise.all(this.#dialer.addresses.map((address) => this.#stayConnected(address)));
+    let error: RaftschedError | undefined;
     try {
-      await Promise.all([connections, this.#drainAfter(stop)]);
+      await Promise.all([connections, this.#drainWhenAsked()]);
+      error = this.#stuckError;
+    } catch (thrown) {
+      if (!(thrown instanceof RaftschedError)) throw thrown;
+      error = thrown;
     } finally {
       clearInterval(ticker);
       this.#closed.abort();
-      this.#leases.drop("LEASE_LOST");
+      this.#lose("the worker has stopped");
       for (const stream of this.#open) stream.drop();
-      this.#client.close();
     }
+    if (this.#stuckError && this.#watchdog.loopIsStuck) {
+      // `run` cannot reject on a blocked loop, and `process.exit` would end only this thread.
+      this.#watchdog.warn(this.#stuckError.message);
+      process.kill(process.pid, "SIGKILL");
+    }
+    this.#post({ kind: "closed", error: error && { ...error, message: error.message } });
+  }
+
+  #post(message: ToHandlers): void {
+    this.#port.postMessage(message);
+  }
+
+  #warn(text: string): void {
+    this.#post({ kind: "log", level: "warn", text: mask(text) });
+  }
+
+  #onHandlerMessage(message: ToSession): void {
+    if (message.kind === "drain") this.#draining = true;
+    if ("progress" in message && message.progress) this.#leases.onProgress(message.serial, message.progress);
+    if (message.kind === "returned") this.#leases.onReturned(message.serial, message);
+    this.#changed();
   }
 
   /**
    * Waits for the stop signal, and then shuts down gracefully: it waits for the handlers, then for their reports, and
    * then closes the streams.
    */
-  async #drainAfter(stop: AbortSignal): Promise<void> {
+  async #drainWhenAsked(): Promise<void> {
     const closed = this.#closed.signal;
     const until = async (limitMs: number, done: () => boolean) => {
       for (const endMs = nowMs() + limitMs; !done() && nowMs() < endMs; ) await pause(10);
     };
-    while (!stop.aborted && !closed.aborted) await pause(TICK_MS);
+    while (!this.#draining && !closed.aborted) await pause(TICK_MS);
     if (closed.aborted) return;
-    this.#draining = true;
     this.#flush();
-    await until(this.#settings.graceMs, () => !this.#leases.running);
-    this.#leases.drop("SHUTDOWN");
-    await until(SHUTDOWN_STEP_TIMEOUT_MS, () => !this.#leases.running);
-    await until(this.#welcome?.sessionTtlMs ?? 0, () => this.#ackBuffer.empty);
+    await until(this.#settings.graceMs, () => !this.#leases.awaitsOutcomes);
+    this.#leases.stopForShutdown();
+    await until(SHUTDOWN_STEP_TIMEOUT_MS, () => !this.#leases.running.size);
+    this.#leases.releaseStopped();
+    await until(this.#welcome?.sessionTtlMs ?? 0, () => this.#leases.ackBuffer.empty);
     this.#closed.abort();
     this.#streams.find(({ usable }) => usable)?.send({ case: "goodbye", value: {} });
     for (const stream of this.#streams) stream.closeSend();
@@ -101,7 +144,8 @@ export class Session {
   async #stayConnected(address: string): Promise<void> {
     const closed = this.#closed.signal;
     let pauseMs = FIRST_PAUSE_MS;
-    let reported = false;
+    // The cause that was logged last.
+    let reported = "";
     while (!closed.aborted) {
       if (this.#opening) {
         await this.#opening;
@@ -111,14 +155,15 @@ export class Session {
       const { joined, error } = await this.#connect(address);
       // The backoff is reset only after a stream that lasted, because a node that is shutting down accepts a stream and
       // then closes it immediately.
-      if (joined && nowMs() - beganMs > LONGEST_PAUSE_MS) [pauseMs, reported] = [FIRST_PAUSE_MS, false];
+      if (joined && nowMs() - beganMs > LONGEST_PAUSE_MS) [pauseMs, reported] = [FIRST_PAUSE_MS, ""];
       if (error && !closed.aborted) {
         if (!this.#lastHeartbeat.sequence && REFUSALS.includes(error.code)) throw error;
         if (error.reason === "WRONG_CLUSTER" && !this.#streams.length && !this.#valid) {
           this.#lose("the nodes now belong to a different cluster");
         }
-        if (!reported) this.#settings.logger.warn(`raftsched: no stream to ${address}; trying again: ${error.message}`);
-        reported = true;
+        const cause = causeOf(error);
+        if (cause !== reported) this.#warn(`no stream to ${address}; trying again: ${error.reason}: ${error.message}`);
+        reported = cause;
       }
       pauseMs = await backOff(pauseMs, closed);
     }
@@ -145,7 +190,7 @@ export class Session {
     });
     if (!session) this.#opening = response;
     const { name: worker, queues, handlers } = this.#settings;
-    const hello = { worker, queues, session, clusterId, handlers: [...handlers.keys()], sendsReceipts: true };
+    const hello = { worker, queues, session, clusterId, handlers, sendsReceipts: true };
     stream.send({ case: "hello", value: hello });
     const error = await stream.ended;
     responded();
@@ -160,8 +205,9 @@ export class Session {
     if (session !== (this.#welcome?.session ?? 0n) || this.#closed.signal.aborted) return false;
     if (response.case === "sessionLost") this.#lose(response.value.reason);
     if (response.case !== "welcome") return false;
-    const { name, queues, logger } = this.#settings;
-    if (!session) logger.info(`raftsched: the worker ${name} serves the queues: ${queues.join(", ")}`);
+    const { name, queues } = this.#settings;
+    if (!session)
+      this.#post({ kind: "log", level: "info", text: `the worker ${name} serves the queues: ${queues.join(", ")}` });
     this.#welcome = response.value;
     this.#streams.push(stream);
     this.#sendHeartbeat(stream);
@@ -171,17 +217,19 @@ export class Session {
   #receive(stream: Stream, { case: kind, value }: Incoming): void {
     // Messages on a stream of a lost session are ignored.
     if (!this.#streams.includes(stream)) return;
-    if (kind === "leaseBatch") {
-      if (value.wantsReceipt) stream.send({ case: "receipt", value: { token: value.token } });
-      stream.received += value.executionIds.length;
+    if (kind === "batch") {
+      if (value.header.wantsReceipt) stream.send({ case: "receipt", value: { token: value.header.token } });
+      stream.received += value.size;
       stream.granted = Math.max(stream.granted, stream.received);
       stream.announced = Math.max(stream.announced, stream.received);
       this.#leases.onBatch(value);
     } else if (kind === "cancelExecution") {
       const begun = this.#leases.onCancel(value);
       if (value.question) stream.send({ case: "cancelAnswer", value: { question: value.question, begun } });
-    } else if (kind === "confirm") this.#ackBuffer.onConfirm(value);
-    else if (kind === "renewed") this.#onRenewed(stream, value.sequence);
+    } else if (kind === "confirm") {
+      const rejected = this.#leases.ackBuffer.onConfirm(value);
+      if (rejected) this.#warn(`the results of ${rejected} finished executions are dropped: their leases had ended`);
+    } else if (kind === "renewed") this.#onRenewed(stream, value.sequence);
     else if (kind === "drain") stream.closeSend();
     else if (kind === "sessionLost") this.#lose(value.reason);
     this.#changed();
@@ -195,30 +243,46 @@ export class Session {
     return nowMs() + 2 * TICK_MS < this.#validUntilMs;
   }
 
+  #publishValidity(): void {
+    noticeSuspension();
+    this.#liveness.validUntilMs = Date.now() + (this.#validUntilMs - nowMs()) - 2 * TICK_MS;
+  }
+
   #changed(): void {
-    if (this.#valid && !this.#draining) this.#leases.startWaiting();
-    this.#flushTimer ??= setTimeout(() => this.#flush(), FLUSH_MS);
+    this.#liveness.swapAwake(true);
+    this.#flushTimer ??= setTimeout(() => this.#flush(), this.#credit.isBulk ? BULK_FLUSH_MS : FLUSH_MS);
   }
 
   #flush(): void {
     this.#flushTimer = undefined;
-    if (this.#draining) this.#leases.releaseWaiting();
+    // This comes first, so that a result that `collect` misses wakes this thread again.
+    this.#liveness.swapAwake(false);
+    this.#leases.collect();
+    const takesWork = this.#valid && !this.#draining && !this.#watchdog.loopIsBlocked;
+    const releases = this.#draining || this.#leases.isStalled;
+    if (releases) this.#leases.releaseWaiting();
+    this.#leases.ackBuffer.flush(this.#streams);
+    if (releases || !takesWork || this.#leases.ackBuffer.isBackedUp) this.#credit.stopPrefetching();
+    // Credit is withdrawn before leases are released, or they would come back to this worker.
+    const usable = this.#streams.filter((stream) => stream.usable);
+    this.#credit.send(usable, takesWork ? this.#leases.freeSlots : 0);
     this.#leases.sendReleases(this.#streams);
-    this.#ackBuffer.flush(this.#streams);
-    this.#sendCredit();
   }
 
   #tick(): void {
-    noticeSuspension();
+    this.#publishValidity();
+    this.#leases.collect();
+    this.#credit.tick();
+    this.#stuckError ??= this.#watchdog.tick([...this.#leases.running.values()]);
+    if (this.#stuckError) this.#draining = true;
+    const token = this.#dialer.token();
+    if (token !== this.#token) this.#post({ kind: "token", token });
+    this.#token = token;
     if (!this.#welcome) return;
     const { sessionTtlMs, heartbeatIntervalMs, startedAfterMs } = this.#welcome;
     const now = nowMs();
-    if (!this.#valid && this.#leases.drop("LEASE_LOST")) {
-      const causes = "no node has responded, or a handler has blocked the event loop";
-      this.#settings.logger.warn(
-        `raftsched: the session was not renewed in time, so the handlers were stopped: ${causes}`,
-      );
-    }
+    if (!this.#valid && this.#leases.drop())
+      this.#warn("the session was not renewed in time, so the handlers were stopped");
     for (const stream of this.#streams) {
       const [oldest] = stream.heartbeats;
       const timeoutMs = oldest && oldest.sequence < this.#renewed ? heartbeatIntervalMs : sessionTtlMs * 0.6;
@@ -250,36 +314,22 @@ export class Session {
     if (sequence > this.#renewed) this.#renewed = sequence;
     stream.heartbeats = stream.heartbeats.filter((sent) => sent.sequence > sequence);
     stream.renewed = true;
-  }
-
-  /**
-   * Requests one execution for each free slot and no more, so that no execution waits in this worker while another
-   * worker is idle.
-   */
-  #sendCredit(): void {
-    const usable = this.#streams.filter((stream) => stream.usable);
-    let free = usable.reduce((left, stream) => left - stream.credit, this.#leases.freeSlots);
-    for (; free > 0 && usable.length && this.#valid; free--) {
-      usable.reduce((least, stream) => (stream.credit < least.credit ? stream : least)).granted++;
-    }
-    for (const stream of usable) {
-      if (this.#draining) stream.granted = stream.received;
-      if (stream.granted === stream.announced) continue;
-      stream.send({
-        case: "credit",
-        value: { total: BigInt(stream.granted), withdraw: stream.granted < stream.announced },
-      });
-      stream.announced = stream.granted;
-    }
+    this.#publishValidity();
   }
 
   /** Forgets a session that the cluster has ended. The next stream opens a new one. */
   #lose(reason: string): void {
-    if (!this.#closed.signal.aborted) this.#settings.logger.warn(`raftsched: the session is lost: ${reason}`);
+    if (!this.#closed.signal.aborted) this.#warn(`the session is lost: ${reason}`);
     for (const stream of this.#streams.splice(0)) stream.drop();
     this.#welcome = undefined;
     this.#validUntilMs = 0;
-    this.#leases.clear();
-    this.#ackBuffer.clear();
+    this.#publishValidity();
+    const dropped = this.#leases.clear();
+    if (dropped) this.#warn(`the unconfirmed outcomes of ${dropped} executions are dropped, so they may run again`);
   }
+}
+
+/** Identifies an error's cause. Words with digits are left out, because times, ports and ids vary between attempts. */
+function causeOf({ reason, message }: RaftschedError): string {
+  return `${reason} ${message.replace(/\w*\d\w*/g, "")}`;
 }

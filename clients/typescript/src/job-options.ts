@@ -1,0 +1,86 @@
+/** Converts plain options to a Job message, with its oneofs and durations. */
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { durationFromMs, timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { checkedMs } from "./config.js";
+import { invalid } from "./errors.js";
+import { type Job, JobSchema } from "./gen/raftsched/v1/job_pb.js";
+import { checkMessage, checkOptions, type Shape, shapeOf } from "./options.js";
+import { CONTENT_TYPES, type Decoder, encode } from "./values.js";
+
+type JobInit = Exclude<MessageInitShape<typeof JobSchema>, Job>;
+
+/** The settings of a new job. Any other field of the protobuf message Job is accepted too. */
+export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
+  /** Bytes and strings are sent unchanged, and any other value is encoded as JSON. */
+  payload?: unknown;
+  /** Runs the job once, at this time. A job without any schedule runs now. */
+  runAt?: Date;
+  /** Runs the job once, after this delay by the cluster's clock. */
+  delayMs?: number;
+  /** Runs the job at the ticks of this cron expression. */
+  cron?: string;
+  /** The IANA time zone of `cron`. Default: UTC. */
+  timeZone?: string;
+  /** Runs the job at this interval. */
+  everyMs?: number;
+  /** The maximum number of attempts, including the first. Default: 3. */
+  maxAttempts?: number;
+  /** The delay before the first retry, which doubles with each further retry. Default: 1,000. */
+  backoffMs?: number;
+  /** Fails any attempt that takes longer than this. */
+  runTimeoutMs?: number;
+}
+
+export const JOB_OPTIONS: Shape = {
+  runAt: "anything",
+  delayMs: "a number",
+  cron: "a string",
+  timeZone: "a string",
+  everyMs: "a number",
+  maxAttempts: "a number",
+  backoffMs: "a number",
+  runTimeoutMs: "a number",
+  ...shapeOf(JobSchema),
+};
+
+export function jobOf(handler: string, options: JobOptions, needsSchedule: boolean): JobInit {
+  checkOptions(options, JOB_OPTIONS);
+  const { runAt, delayMs, cron, timeZone, everyMs, maxAttempts, backoffMs, runTimeoutMs, ...fields } = options;
+  const { payload, contentType } = encodePayload(options.payload);
+  const job: JobInit = { ...fields, handler, payload, contentType: options.contentType ?? contentType };
+  job.schedule = scheduleOf(options) ?? (needsSchedule ? { case: "delay", value: {} } : undefined);
+  job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;
+  if (maxAttempts !== undefined || backoffMs !== undefined) {
+    if (options.retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
+    job.retry = { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };
+  }
+  checkMessage(JobSchema, job);
+  return job;
+}
+
+function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs }: JobOptions): JobInit["schedule"] {
+  if ([schedule, runAt, delayMs, cron, everyMs].filter((given) => given !== undefined).length > 1) {
+    throw invalid("schedule", "give at most one of runAt, delayMs, cron, everyMs and schedule");
+  }
+  if (cron !== undefined) return { case: "cron", value: { expression: cron, timeZone } };
+  if (timeZone !== undefined) throw invalid("timeZone", "needs cron");
+  if (everyMs !== undefined) return { case: "interval", value: { every: duration("everyMs", everyMs) } };
+  if (delayMs !== undefined) return { case: "delay", value: duration("delayMs", delayMs) ?? {} };
+  if (runAt === undefined) return schedule;
+  if (!(runAt instanceof Date) || Number.isNaN(runAt.getTime())) throw invalid("runAt", "is not a valid Date");
+  return { case: "runAt", value: timestampFromDate(runAt) };
+}
+
+function duration(field: string, ms: number | undefined) {
+  return ms === undefined ? undefined : durationFromMs(Math.round(checkedMs(field, ms)));
+}
+
+export function encodePayload(payload: unknown, reader?: Decoder<unknown>) {
+  try {
+    const { data, encoding } = encode(payload, reader);
+    return { payload: data, contentType: CONTENT_TYPES[encoding] ?? "" };
+  } catch (error) {
+    throw invalid("payload", `neither bytes, string nor JSON: ${error}`);
+  }
+}

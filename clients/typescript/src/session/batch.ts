@@ -1,0 +1,115 @@
+/**
+ * Reads a LeaseBatch in place. The generated decoder builds every value by reflection, which costs more than the rest
+ * of a short execution. Each of the two threads reads the encoded batch, which is cheaper than cloning the decoded one.
+ */
+
+import { fromBinary } from "@bufbuild/protobuf";
+import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import {
+  type JobKind,
+  JobKindSchema,
+  type LeaseBatch,
+  LeaseBatchSchema,
+  type Upstreams,
+} from "../gen/raftsched/v1/worker_pb.js";
+
+const FIELDS = new Map(LeaseBatchSchema.fields.map(({ number, localName }) => [number, localName]));
+const MAX_CACHED_KINDS = 20_000;
+/** Decoded kinds by their encoding, since most batches repeat the kinds of earlier ones. */
+const kinds = new Map<string, JobKind>();
+
+export class Batch {
+  /** The fields that are not columns. */
+  readonly header: Pick<LeaseBatch, "token" | "wantsReceipt" | "upstreams" | "progress">;
+  readonly upstreams: ReadonlyMap<bigint, Upstreams>;
+  readonly executionIds: bigint[] = [];
+  readonly jobIds: bigint[] = [];
+  readonly scheduledForMs: number[] = [];
+  readonly attempts: number[] = [];
+  readonly kinds: JobKind[] = [];
+  readonly #kindIndexes: number[] = [];
+  /** The start and the end of each payload in `#bytes`. */
+  readonly #payloadBounds: number[] = [];
+  readonly #bytes: Buffer;
+  readonly #view: DataView;
+  #position = 0;
+
+  constructor(readonly encoded: Uint8Array) {
+    this.#bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length);
+    this.#view = new DataView(encoded.buffer, encoded.byteOffset, encoded.length);
+    const others: Uint8Array[] = [];
+    while (this.#position < encoded.length) {
+      const start = this.#position;
+      const tag = this.#varint();
+      const length = this.#length(tag & 7);
+      const end = this.#position + length;
+      if (length < 0 || end > encoded.length) throw new RangeError("the LeaseBatch is truncated");
+      if (!this.#readColumn(FIELDS.get(tag >>> 3), end)) others.push(encoded.subarray(start, end));
+      this.#position = end;
+    }
+    this.header = fromBinary(LeaseBatchSchema, Buffer.concat(others));
+    this.upstreams = new Map(this.header.upstreams.map((one) => [one.executionId, one]));
+  }
+
+  get size(): number {
+    return this.executionIds.length;
+  }
+
+  kind(index: number): JobKind {
+    return this.kinds[this.#kindIndexes[index] ?? 0] as JobKind;
+  }
+
+  /** Returns a view into the batch's buffer. */
+  payload(index: number): Uint8Array {
+    return this.encoded.subarray(this.#payloadBounds[2 * index] ?? 0, this.#payloadBounds[2 * index + 1] ?? 0);
+  }
+
+  /** Reads a field's values up to `end`, whether they are packed or not. Returns false if it is not a column. */
+  #readColumn(field: string | undefined, end: number): boolean {
+    if (field === "payloads") this.#payloadBounds.push(this.#position, end);
+    else if (field === "kinds") this.kinds.push(this.#readKind(end));
+    else if (field === "executionIds") this.#readIds(this.executionIds, end);
+    else if (field === "jobIds") this.#readIds(this.jobIds, end);
+    else if (field === "scheduledForMs") this.#readNumbers(this.scheduledForMs, end);
+    else if (field === "attempts") this.#readNumbers(this.attempts, end);
+    else if (field === "kindIndexes") this.#readNumbers(this.#kindIndexes, end);
+    else return false;
+    return true;
+  }
+
+  #readIds(column: bigint[], end: number): void {
+    for (let at = this.#position; at < end; at += 8) column.push(this.#view.getBigUint64(at, true));
+  }
+
+  #readNumbers(column: number[], end: number): void {
+    while (this.#position < end) column.push(this.#varint());
+  }
+
+  #readKind(end: number): JobKind {
+    const key = this.#bytes.toString("latin1", this.#position, end);
+    let kind = kinds.get(key);
+    if (!kind) {
+      if (kinds.size >= MAX_CACHED_KINDS) kinds.clear();
+      kind = fromBinary(JobKindSchema, this.encoded.subarray(this.#position, end), { readUnknownFields: false });
+      kinds.set(key, Object.freeze(kind));
+    }
+    return kind;
+  }
+
+  /** Moves to the start of a field's value, and returns the value's length. */
+  #length(type: WireType): number {
+    if (type === WireType.LengthDelimited) return this.#varint();
+    return new BinaryReader(this.encoded.subarray(this.#position)).skip(type).length;
+  }
+
+  #varint(): number {
+    const start = this.#position;
+    let value = 0;
+    for (let scale = 1, byte = 128; byte >= 128; scale *= 128) {
+      byte = this.#view.getUint8(this.#position++);
+      value += (byte & 127) * scale;
+    }
+    // Only negative numbers are this large, such as times before 1970.
+    return value > Number.MAX_SAFE_INTEGER ? Number(new BinaryReader(this.encoded.subarray(start)).int64()) : value;
+  }
+}

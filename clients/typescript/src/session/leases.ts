@@ -1,0 +1,343 @@
+/** Tracks a worker's leases in the session thread, from their arrival until the cluster has confirmed their outcome. */
+
+import { ExecutionStopped, failureOf, Shutdown, type StopReason } from "../failures.js";
+import {
+  type CancelExecution,
+  CancelReason,
+  type JobKind,
+  type ProgressReport,
+} from "../gen/raftsched/v1/worker_pb.js";
+import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
+import type { Batch } from "./batch.js";
+import { nowMs } from "./clock.js";
+import type { Credit } from "./credit.js";
+import { LeaseStates, type Outcome, State, type ToHandlers } from "./shared.js";
+import type { Stream } from "./stream.js";
+
+const PROGRESS_INTERVAL_MS = 1_000;
+/**
+ * A cancel can arrive before its lease, on another stream. The worker remembers it for this long, after which the
+ * LeaseBatch can no longer arrive.
+ */
+const DECLINED_FOR_MS = 300_000;
+/**
+ * Waiting leases are released for other workers: after the shorter time if all slots are held and no handler ends, and
+ * after the longer time in any case. Run timeouts count from the lease, so a quarter of one shortens the longer time.
+ */
+const MIN_WAIT_MS = 100;
+const MAX_WAIT_MS = 1_000;
+
+type Stop = Exclude<StopReason, "CANCELLED">;
+const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
+  [CancelReason.RUN_TIMEOUT]: "RUN_TIMEOUT",
+  [CancelReason.REPLACED]: "REPLACED",
+};
+
+export interface Lease {
+  readonly serial: number;
+  readonly executionId: bigint;
+  readonly kind: JobKind;
+  readonly batch: HeldBatch;
+  readonly index: number;
+  /** Whether the outcome is in the ack buffer, or the lease was abandoned. Its handler may still be running. */
+  ended: boolean;
+  /** When the handler was stopped, by `nowMs`, or 0. A lease that is stopped and not ended is cleaning up at shutdown. */
+  stoppedMs: number;
+  /** The stream on which the Started message was sent, if it has been sent. */
+  startedOver?: Stream;
+  progress?: ProgressReport;
+  sentProgress?: ProgressReport;
+  progressDueMs?: number;
+}
+
+/** The executions of one LeaseBatch. */
+interface HeldBatch {
+  readonly token: bigint;
+  readonly states: LeaseStates;
+  readonly receivedMs: number;
+  /** When its waiting leases are released at the latest. */
+  readonly releaseAtMs: number;
+  /** The number of its leases in `#byId`. Heartbeats list the token while this is above zero. */
+  held: number;
+  /**
+   * The executions that the worker has returned to the cluster without running them. `releasedOver` is the stream on
+   * which the Release message was sent, if it has been sent.
+   */
+  readonly released: bigint[];
+  releasedOver?: Stream;
+}
+
+export class Leases {
+  readonly ackBuffer = new AckBuffer((lease) => this.#forget(lease));
+  /** The leases whose handlers hold a slot, by serial number, including leases that have ended. */
+  readonly running = new Map<number, Lease>();
+  /** From `#next` on: the leases that were WAITING when last seen, in the order in which their handlers begin. */
+  #waiting: Lease[] = [];
+  #next = 0;
+  #nextSerial = 0;
+  /** When a lease last left `#waiting`. */
+  #advancedMs = 0;
+  readonly #byId = new Map<bigint, Lease>();
+  readonly #batches = new Set<HeldBatch>();
+  /** The leases that were cancelled before their handlers started, as "token/id", each with the time of the cancel. */
+  readonly #declined = new Map<string, number>();
+
+  constructor(
+    private readonly concurrency: number,
+    private readonly credit: Credit,
+    private readonly post: (message: ToHandlers) => void,
+  ) {}
+
+  get freeSlots(): number {
+    return this.concurrency - this.running.size - (this.#waiting.length - this.#next);
+  }
+
+  get heldTokens(): bigint[] {
+    return [...new Set([...this.#batches].map(({ token }) => token))];
+  }
+
+  /** Whether a running handler still has its lease. */
+  get awaitsOutcomes(): boolean {
+    return [...this.running.values()].some(({ ended }) => !ended);
+  }
+
+  /** Whether leases have waited for too long. */
+  get isStalled(): boolean {
+    const oldest = this.#waiting[this.#next]?.batch;
+    if (!oldest) return false;
+    const idleMs = nowMs() - Math.max(oldest.receivedMs, this.#advancedMs);
+    if (this.running.size >= this.concurrency && idleMs >= MIN_WAIT_MS) return true;
+    return [...this.#batches].some((batch) => batch.receivedMs >= oldest.receivedMs && nowMs() >= batch.releaseAtMs);
+  }
+
+  onBatch(received: Batch): void {
+    const { token } = received.header;
+    const states = new LeaseStates(received.size);
+    const waitMs = received.kinds.reduce((ms, kind) => Math.min(ms, Number(kind.runTimeoutMs) / 4 || ms), MAX_WAIT_MS);
+    const releaseAtMs = nowMs() + Math.max(waitMs, MIN_WAIT_MS);
+    const batch: HeldBatch = { token, states, receivedMs: nowMs(), releaseAtMs, held: 0, released: [] };
+    const firstSerial = this.#nextSerial;
+    this.#batches.add(batch);
+    received.executionIds.forEach((executionId, index) => {
+      const kind = received.kind(index);
+      this.#add({ serial: this.#nextSerial++, executionId, kind, batch, index, ended: false, stoppedMs: 0 });
+    });
+    this.post({ kind: "batch", firstSerial, encoded: received.encoded, states: states.memory });
+  }
+
+  /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
+  onCancel({ token, executionId, question, reason }: CancelExecution): boolean {
+    const found = this.#byId.get(executionId);
+    const lease = found?.batch.token === token ? found : undefined;
+    const requested = reason === CancelReason.REQUESTED;
+    if (!lease || this.#withdraw(lease)) {
+      this.#declined.set(`${token}/${executionId}`, nowMs());
+      if (lease && requested && !question) this.#release(lease);
+      return false;
+    }
+    if (question) return true;
+    if (requested) this.post({ kind: "stop", serial: lease.serial, reason: "CANCELLED" });
+    else this.#abandon(lease, STOP_REASONS[reason] ?? "LEASE_LOST");
+    return true;
+  }
+
+  onProgress(serial: number, progress: ProgressReport): void {
+    this.#advance();
+    const lease = this.running.get(serial);
+    if (lease) lease.progress = progress;
+  }
+
+  onReturned(serial: number, outcome: Outcome): void {
+    this.#advance();
+    const lease = this.running.get(serial) as Lease;
+    const isReleased = lease.stoppedMs && !outcome.failure?.snooze;
+    this.running.delete(serial);
+    this.#onHandlerEnd(lease, isReleased ? { failure: failureOf(new Shutdown()) } : outcome);
+  }
+
+  /** Catches up with what the handler thread has written to shared memory. */
+  collect(): void {
+    for (const lease of this.running.values()) if (this.#collectResult(lease)) this.running.delete(lease.serial);
+    this.#advance();
+    if (this.#next) this.#waiting = this.#waiting.slice(this.#next);
+    this.#next = 0;
+  }
+
+  releaseWaiting(): void {
+    for (const lease of this.#waiting) if (this.#withdraw(lease)) this.#release(lease);
+    this.collect();
+  }
+
+  /** Stops the handlers at the end of the grace period. Each keeps its lease until it returns, or `releaseStopped`. */
+  stopForShutdown(): void {
+    for (const lease of this.running.values()) this.#stop(lease, "SHUTDOWN");
+  }
+
+  releaseStopped(): void {
+    const failure = failureOf(new Shutdown());
+    for (const lease of this.running.values()) this.#finish(lease, { failure }, Date.now());
+  }
+
+  /** Abandons all open leases, and returns whether any had begun. Outcomes in the ack buffer are still sent. */
+  drop(): boolean {
+    this.releaseWaiting();
+    const hadBegun = this.awaitsOutcomes;
+    for (const lease of this.running.values()) this.#abandon(lease, "LEASE_LOST");
+    return hadBegun;
+  }
+
+  /** Stops all handlers and forgets all leases, after the session's end. Returns the number of dropped outcomes. */
+  clear(): number {
+    this.drop();
+    const unconfirmed = this.#byId.size;
+    for (const collection of [this.#byId, this.#batches, this.#declined, this.ackBuffer]) collection.clear();
+    return unconfirmed;
+  }
+
+  /**
+   * Sends the pending Release messages, and repeats those whose stream has ended. Forgets the batches that hold no more
+   * executions.
+   */
+  sendReleases(streams: readonly Stream[]): void {
+    const stream = streams.find(({ usable }) => usable);
+    for (const batch of this.#batches) {
+      const { token, released } = batch;
+      if (released.length && !streams.includes(batch.releasedOver as Stream)) {
+        if (!stream) continue;
+        for (let start = 0; start < released.length; start += MAX_PER_MESSAGE) {
+          const executionIds = released.slice(start, start + MAX_PER_MESSAGE);
+          stream.send({ case: "release", value: { leases: [{ token, executionIds }] } });
+        }
+        batch.releasedOver = stream;
+      }
+      if (!batch.held) this.#batches.delete(batch);
+    }
+  }
+
+  /**
+   * Enforces the run timeouts of running handlers, queues their progress reports, and sends Started for those that have
+   * run for `startedAfterMs`.
+   */
+  check(streams: readonly Stream[], startedAfterMs: number): void {
+    const now = nowMs();
+    for (const [key, sinceMs] of this.#declined) if (now - sinceMs > DECLINED_FOR_MS) this.#declined.delete(key);
+    const stream = streams.find(({ usable }) => usable);
+    // Handlers that started within the same 10 ms are reported in one message, with one start time.
+    const started = new Map<number, { token: bigint; executionIds: bigint[] }[]>();
+    for (const lease of this.running.values()) {
+      const { batch, kind, progress } = lease;
+      if (kind.runTimeoutMs && now - batch.receivedMs >= kind.runTimeoutMs && this.#stop(lease, "RUN_TIMEOUT")) {
+        this.#finish(lease, { failure: failureOf(new ExecutionStopped("RUN_TIMEOUT")) }, Date.now());
+      }
+      if (lease.ended) continue;
+      if (progress !== lease.sentProgress && now >= (lease.progressDueMs ?? 0)) {
+        lease.sentProgress = progress;
+        lease.progressDueMs = now + PROGRESS_INTERVAL_MS;
+        this.ackBuffer.add({ lease, progress, startedMs: 0, endedMs: 0 });
+      }
+      const exactMs = batch.states.startedMs[lease.index] as number;
+      if (!streams.includes(lease.startedOver as Stream) && Date.now() - exactMs >= startedAfterMs) {
+        lease.startedOver = stream;
+        const startedMs = exactMs - (exactMs % 10);
+        if (!started.has(startedMs)) started.set(startedMs, []);
+        started.get(startedMs)?.push({ token: batch.token, executionIds: [lease.executionId] });
+      }
+    }
+    for (const [startedMs, all] of started) {
+      while (stream && all.length) {
+        stream.send({
+          case: "started",
+          value: { leases: all.splice(0, MAX_PER_MESSAGE), startedMs: BigInt(startedMs) },
+        });
+      }
+    }
+  }
+
+  #add(lease: Lease): void {
+    const { batch, executionId } = lease;
+    const earlier = this.#byId.get(executionId);
+    if (earlier && earlier.batch.token >= batch.token) {
+      this.#withdraw(lease);
+      return;
+    }
+    if (earlier) {
+      this.#abandon(earlier, "LEASE_LOST");
+      this.#forget(earlier);
+    }
+    if (this.#declined.size && this.#declined.has(`${batch.token}/${executionId}`)) {
+      this.#withdraw(lease);
+      this.#release(lease);
+      return;
+    }
+    batch.held++;
+    this.#byId.set(executionId, lease);
+    this.#waiting.push(lease);
+  }
+
+  /** Moves past the leases that are no longer WAITING. */
+  #advance(): void {
+    const first = this.#next;
+    for (; this.#next < this.#waiting.length; this.#next++) {
+      const lease = this.#waiting[this.#next] as Lease;
+      const state = lease.batch.states.get(lease.index);
+      if (state === State.WAITING) break;
+      if (state !== State.WITHDRAWN && !this.#collectResult(lease)) this.running.set(lease.serial, lease);
+    }
+    if (this.#next > first) this.#advancedMs = nowMs();
+  }
+
+  #collectResult(lease: Lease): boolean {
+    if (lease.batch.states.get(lease.index) !== State.SUCCEEDED) return false;
+    this.#onHandlerEnd(lease, { result: lease.batch.states.result(lease.index) });
+    return true;
+  }
+
+  #onHandlerEnd(lease: Lease, outcome: Outcome): void {
+    const endedMs = lease.batch.states.endedMs[lease.index] as number;
+    this.credit.onHandlerEnd(endedMs - (lease.batch.states.startedMs[lease.index] as number));
+    this.#finish(lease, outcome, endedMs);
+  }
+
+  /** Adds an attempt's outcome to the ack buffer, unless the lease has already ended. */
+  #finish(lease: Lease, { result, failure }: Outcome, endedMs: number): void {
+    if (lease.ended) return;
+    lease.ended = true;
+    const startedMs = lease.batch.states.startedMs[lease.index] as number;
+    this.ackBuffer.add({ lease, progress: lease.progress, startedMs, endedMs, result, failure });
+  }
+
+  /** Ends a lease whose handler has not begun, and returns whether that was so. */
+  #withdraw(lease: Lease): boolean {
+    if (!lease.batch.states.change(lease.index, State.WAITING, State.WITHDRAWN)) return false;
+    lease.ended = true;
+    this.#forget(lease);
+    return true;
+  }
+
+  /** Stops a handler. Returns false if it has returned, or was stopped before. */
+  #stop(lease: Lease, reason: Stop): boolean {
+    if (!lease.batch.states.stop(lease.index, reason)) return false;
+    lease.stoppedMs = nowMs();
+    this.post({ kind: "stop", serial: lease.serial, reason });
+    return true;
+  }
+
+  /** Ends a lease and stops its handler, without reporting an outcome. */
+  #abandon(lease: Lease, reason: Stop): void {
+    if (lease.ended || this.#withdraw(lease)) return;
+    lease.ended = true;
+    this.#forget(lease);
+    this.#stop(lease, reason);
+  }
+
+  #forget(lease: Lease): void {
+    if (this.#byId.get(lease.executionId) !== lease) return;
+    this.#byId.delete(lease.executionId);
+    lease.batch.held--;
+  }
+
+  #release({ batch, executionId }: Lease): void {
+    batch.released.push(executionId);
+    batch.releasedOver = undefined;
+  }
+}

@@ -1,0 +1,160 @@
+/**
+ * What the two threads of a worker share. The *handler thread* is the one that called `Worker.run`. The *session
+ * thread* has the connections, and never waits for the handler thread, which a handler may block at any time. So
+ * whatever both may decide is decided in shared memory, and everything else is a message.
+ */
+
+import type { Config } from "../config.js";
+import type { RaftschedError } from "../errors.js";
+import type { FailureReport, StopReason } from "../failures.js";
+import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
+import { type Encoded, NO_VALUE } from "../values.js";
+
+/** The interval of both threads' timers. */
+export const TICK_MS = 50;
+/** During shutdown, stopped handlers have this long to clean up, and the Goodbye message has this long to arrive. */
+export const SHUTDOWN_STEP_TIMEOUT_MS = 2_000;
+
+/** The worker's options that the session needs. All of them can be cloned. */
+export interface Settings {
+  config: Config;
+  queues: string[];
+  handlers: string[];
+  concurrency: number;
+  name: string;
+  graceMs: number;
+  stuckAfterMs: number;
+}
+
+export type Outcome = { result?: Encoded; failure?: FailureReport };
+
+/** Messages identify a lease by its serial number. Those of a batch are consecutive, from `firstSerial`. */
+export type ToHandlers =
+  | { kind: "batch"; firstSerial: number; encoded: Uint8Array; states: SharedArrayBuffer }
+  | { kind: "stop"; serial: number; reason: StopReason }
+  | { kind: "log"; level: "info" | "warn"; text: string }
+  | { kind: "token"; token: string }
+  | { kind: "closed"; error?: Pick<RaftschedError, "code" | "reason" | "message" | "field" | "metadata"> };
+
+export type ToSession =
+  | { kind: "progress"; serial: number; progress: ProgressReport }
+  | ({ kind: "returned"; serial: number; progress?: ProgressReport } & Outcome)
+  | { kind: "wake" }
+  | { kind: "drain" };
+
+/** The shared state of the worker as a whole. */
+export class Liveness {
+  readonly #validUntilMs: BigInt64Array;
+  readonly #loopHasRun: Int32Array;
+  readonly #awake: Int32Array;
+
+  constructor(readonly memory = new SharedArrayBuffer(16)) {
+    this.#validUntilMs = new BigInt64Array(memory, 0, 1);
+    this.#loopHasRun = new Int32Array(memory, 8, 1);
+    this.#awake = new Int32Array(memory, 12, 1);
+  }
+
+  /**
+   * Handlers may begin until this time by the wall clock, which both threads share and which counts a suspension. The
+   * session thread rewrites it at every tick, so a change of that clock is soon corrected.
+   */
+  get validUntilMs(): number {
+    return Number(Atomics.load(this.#validUntilMs, 0));
+  }
+
+  set validUntilMs(ms: number) {
+    Atomics.store(this.#validUntilMs, 0, BigInt(Math.floor(ms)));
+  }
+
+  /** Sets whether the handler thread's event loop has run since the last check, and returns the previous value. */
+  swapLoopHasRun(value: boolean): boolean {
+    return Atomics.exchange(this.#loopHasRun, 0, Number(value)) === 1;
+  }
+
+  /** Sets whether the session thread is about to collect results, and returns the previous value. */
+  swapAwake(value: boolean): boolean {
+    return Atomics.exchange(this.#awake, 0, Number(value)) === 1;
+  }
+}
+
+/**
+ * The states of a lease. From WAITING and from RUNNING, whichever thread is first decides:
+ *
+ * | From    | The handler thread  | The session thread |
+ * |---------|---------------------|--------------------|
+ * | WAITING | RUNNING             | WITHDRAWN          |
+ * | RUNNING | SUCCEEDED, RETURNED | STOPPED            |
+ *
+ * SUCCEEDED has its result in shared memory. Every other handler that has begun ends with a "returned" message.
+ */
+export enum State {
+  WAITING,
+  WITHDRAWN,
+  RUNNING,
+  SUCCEEDED,
+  RETURNED,
+  STOPPED,
+}
+
+const STOP_REASONS: StopReason[] = ["RUN_TIMEOUT", "LEASE_LOST", "REPLACED", "SHUTDOWN"];
+/** Each lease has this much room for its result's encoding, length and data. */
+const RESULT_BYTES = 64;
+
+/** The shared state of a batch's leases, in columns. A value is written before the change of state that publishes it. */
+export class LeaseStates {
+  readonly startedMs: Float64Array;
+  readonly endedMs: Float64Array;
+  readonly #states: Uint8Array;
+  readonly #stopReasons: Uint8Array;
+  readonly #results: Uint8Array;
+
+  constructor(
+    size: number,
+    readonly memory = new SharedArrayBuffer(size * (18 + RESULT_BYTES)),
+  ) {
+    this.startedMs = new Float64Array(memory, 0, size);
+    this.endedMs = new Float64Array(memory, 8 * size, size);
+    this.#states = new Uint8Array(memory, 16 * size, size);
+    this.#stopReasons = new Uint8Array(memory, 17 * size, size);
+    this.#results = new Uint8Array(memory, 18 * size);
+  }
+
+  get(index: number): State {
+    return Atomics.load(this.#states, index);
+  }
+
+  /** Changes the state if it is `from`, and returns whether it was. */
+  change(index: number, from: State, to: State): boolean {
+    return Atomics.compareExchange(this.#states, index, from, to) === from;
+  }
+
+  /** Returns false unless the lease was RUNNING. A cancel does not change the state, since its outcome is reported. */
+  stop(index: number, reason: Exclude<StopReason, "CANCELLED">): boolean {
+    if (this.get(index) !== State.RUNNING) return false;
+    this.#stopReasons[index] = STOP_REASONS.indexOf(reason);
+    return this.change(index, State.RUNNING, State.STOPPED);
+  }
+
+  stopReason(index: number): StopReason | undefined {
+    return this.get(index) === State.STOPPED ? STOP_REASONS[this.#stopReasons[index] as number] : undefined;
+  }
+
+  /** Returns false if the result is too large for shared memory, or the lease was stopped. */
+  succeed(index: number, { data, encoding }: Encoded): boolean {
+    if (data.length > RESULT_BYTES - 2) return false;
+    if (encoding) {
+      const at = index * RESULT_BYTES;
+      this.#results[at] = encoding;
+      this.#results[at + 1] = data.length;
+      this.#results.set(data, at + 2);
+    }
+    return this.change(index, State.RUNNING, State.SUCCEEDED);
+  }
+
+  result(index: number): Encoded {
+    const at = index * RESULT_BYTES;
+    const encoding = this.#results[at];
+    if (!encoding) return NO_VALUE;
+    return { encoding, data: this.#results.subarray(at + 2, at + 2 + (this.#results[at + 1] as number)) };
+  }
+}

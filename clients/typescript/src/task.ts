@@ -1,0 +1,39 @@
+/** A task: the one definition of a handler's name, types and job options, which senders and workers share. */
+
+import { JOB_OPTIONS, type JobOptions } from "./job-options.js";
+import { checkOptions, checkType } from "./options.js";
+import { type Decoder, json } from "./values.js";
+
+export type SendOptions = Omit<JobOptions, "payload">;
+
+/** Describes jobs with a payload of type `P` and a result of type `R`. */
+export interface Task<P, R = unknown> {
+  readonly handler: string;
+  readonly payload: Decoder<P>;
+  /** Pass this to `waitResult` or `upstreamResult`. */
+  readonly result: Decoder<R>;
+  /** The options of every job, unless `send` overrides them. */
+  readonly defaults: SendOptions;
+}
+
+export interface TaskOptions<P, R> extends SendOptions {
+  /** Default: `json()`. */
+  payload?: Decoder<P>;
+  /** Default: `json()`. */
+  result?: Decoder<R>;
+}
+
+/**
+ * Defines a task. It has no function, so a sender can import it without the worker's code.
+ *
+ * @example const welcome = task<User, string>("mail.welcome", { queue: "mail", maxAttempts: 5 });
+ */
+export function task<P = void, R = unknown>(handler: string, options: TaskOptions<P, R> = {}): Task<P, R> {
+  checkType("handler", handler, "a string");
+  checkOptions(options, { ...JOB_OPTIONS, payload: "a function", result: "a function" });
+  const { payload = json<P>(), result = json<R>(), ...defaults } = options;
+  return { handler, payload, result, defaults };
+}
+
+/** Keeps an argument from widening the inferred type, like the `NoInfer` that TypeScript lacks before 5.4. */
+export type Fixed<T> = [T][T extends unknown ? 0 : never];

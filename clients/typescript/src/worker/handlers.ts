@@ -1,0 +1,75 @@
+/** The application's code in a worker: its handlers, the middleware around them, and its error hooks. */
+
+import type { Execution } from "../execution.js";
+import { failureOf, PermanentError, Snooze } from "../failures.js";
+import { mask } from "../masking.js";
+import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying } from "../values.js";
+
+const UNKNOWN_HANDLER_DELAY_MS = 5_000;
+
+export type Logger = Pick<Console, "info" | "warn">;
+/** Wraps every handler. `next` runs the rest, and resolves to the handler's result. Return that result, or another. */
+export type Middleware = (execution: Execution, next: () => Promise<unknown>) => unknown;
+export type ErrorHook = (error: unknown, execution: Execution) => unknown;
+
+export interface Handler {
+  payload: Decoder<unknown>;
+  result?: Decoder<unknown>;
+  run(payload: unknown, execution: Execution): unknown;
+}
+
+export class Handlers {
+  readonly byName = new Map<string, Handler>();
+  readonly middleware: Middleware[] = [];
+  readonly errorHooks: ErrorHook[] = [];
+  /** The calls of error hooks that have not ended. They never reject. */
+  readonly pendingHooks = new Set<Promise<unknown>>();
+
+  constructor(private readonly logger: Logger) {}
+
+  /** Runs the execution's handler within the middleware. Returns its result, or a promise of it, or throws. */
+  call(payload: Uint8Array, execution: Execution, depth = 0): unknown {
+    const handler = this.byName.get(execution.job.handler);
+    if (!handler) throw new Snooze(UNKNOWN_HANDLER_DELAY_MS, `this worker has no handler "${execution.job.handler}"`);
+    const middleware = this.middleware[depth];
+    if (middleware) return middleware(execution, async () => this.call(payload, execution, depth + 1));
+    let value: unknown;
+    try {
+      value = decodePayload(
+        handler.payload,
+        isCopying(handler.payload) ? payload : copyOf(payload),
+        execution.job.contentType,
+      );
+    } catch (error) {
+      throw new PermanentError(`the payload does not fit the handler: ${error}`);
+    }
+    return handler.run(value, execution);
+  }
+
+  encodeResult(value: unknown, execution: Execution): Encoded {
+    return encodeResult(value, this.byName.get(execution.job.handler)?.result);
+  }
+
+  /** Logs a failed attempt, and starts the error hooks. */
+  onFailure(error: unknown, execution: Execution): void {
+    const { attempt, jobId, job } = execution;
+    this.log("warn", `attempt ${attempt} of job ${jobId} (${job.handler}) failed: ${failureOf(error).error}`);
+    for (const hook of this.errorHooks) {
+      const pending: Promise<unknown> = (async () => hook(error, execution))()
+        .catch((thrown) => this.log("warn", `an error hook failed: ${failureOf(thrown).error}`))
+        .finally(() => this.pendingHooks.delete(pending));
+      this.pendingHooks.add(pending);
+    }
+  }
+
+  log(level: keyof Logger, text: string): void {
+    this.logger[level](`raftsched: ${mask(text)}`);
+  }
+}
+
+/** Returns a Buffer with memory of its own, which a handler may change or transfer. */
+function copyOf(payload: Uint8Array): Buffer {
+  const copy = Buffer.allocUnsafeSlow(payload.length);
+  copy.set(payload);
+  return copy;
+}

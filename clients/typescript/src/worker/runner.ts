@@ -1,0 +1,149 @@
+/** Begins and ends handlers in the handler thread. session/shared.ts describes its protocol with the session thread. */
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+import type { Backend } from "../execution.js";
+import { ExecutionStopped, failureOf, type StopReason, unwrapShutdown } from "../failures.js";
+import { Batch } from "../session/batch.js";
+import { LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
+import type { Encoded } from "../values.js";
+import { type Arrival, Attempt } from "./attempt.js";
+import type { Handlers } from "./handlers.js";
+
+/** Handlers are begun for this long in one turn of the event loop, so that the application's timers and I/O run too. */
+const TURN_MS = 10;
+/** This many progress reports per tick are posted at once, since the handler may block next. Further ones are merged. */
+const PROGRESS_PER_TICK = 100;
+
+export class Runner {
+  isDraining = false;
+  readonly #arrivals: Arrival[] = [];
+  readonly #running = new Map<number, Attempt>();
+  /** Whether `#beginWaiting` is in progress. */
+  #beginning = false;
+  readonly #unpostedProgress = new Set<Attempt>();
+  #progressTick = 0;
+  #progressCount = 0;
+  /** The attempts whose run timeout has been logged. */
+  readonly #timedOut = new WeakSet<Attempt>();
+
+  constructor(
+    private readonly handlers: Handlers,
+    private readonly concurrency: number,
+    readonly backend: Backend,
+    private readonly liveness: Liveness,
+    private readonly post: (message: ToSession) => void,
+  ) {}
+
+  onBatch(firstSerial: number, encoded: Uint8Array, memory: SharedArrayBuffer): void {
+    const batch = new Batch(encoded);
+    if (batch.size) this.#arrivals.push({ batch, states: new LeaseStates(batch.size, memory), firstSerial, next: 0 });
+    this.#resume();
+  }
+
+  onStop(serial: number, reason: StopReason): void {
+    const attempt = this.#running.get(serial);
+    attempt?.stop(reason);
+    if (attempt && reason === "RUN_TIMEOUT" && !this.#timedOut.has(attempt)) {
+      this.#timedOut.add(attempt);
+      this.handlers.onFailure(new ExecutionStopped(reason), attempt.execution);
+    }
+  }
+
+  onProgress(attempt: Attempt): void {
+    const tick = Math.floor(performance.now() / TICK_MS);
+    if (tick !== this.#progressTick) [this.#progressTick, this.#progressCount] = [tick, 0];
+    this.#unpostedProgress.add(attempt);
+    if (this.#progressCount++ < PROGRESS_PER_TICK) this.#postProgress();
+  }
+
+  tick(): void {
+    this.liveness.swapLoopHasRun(true);
+    this.#postProgress();
+    this.#resume();
+  }
+
+  drain(): void {
+    this.isDraining = true;
+    this.post({ kind: "drain" });
+    for (const attempt of this.#running.values()) attempt.drain();
+  }
+
+  /** Stops all handlers, after the session thread has ended. */
+  close(): void {
+    this.#arrivals.length = 0;
+    for (const attempt of this.#running.values()) attempt.stop("LEASE_LOST");
+  }
+
+  #postProgress(): void {
+    for (const { serial, progress } of this.#unpostedProgress) {
+      if (progress) this.post({ kind: "progress", serial, progress });
+    }
+    this.#unpostedProgress.clear();
+  }
+
+  get #canBegin(): boolean {
+    return this.#arrivals.length > 0 && this.#running.size < this.concurrency && !this.isDraining;
+  }
+
+  #resume(): void {
+    if (!this.#beginning && this.#canBegin) void this.#beginWaiting();
+  }
+
+  async #beginWaiting(): Promise<void> {
+    this.#beginning = true;
+    for (let turnMs = 0; this.#canBegin; ) {
+      const now = Date.now();
+      if (Math.abs(now - turnMs) >= TURN_MS) {
+        await nextTurn();
+        turnMs = Date.now();
+      } else if (now >= this.liveness.validUntilMs) break;
+      // The `await` lets an async handler that has already returned store its outcome, before the next one may block.
+      else if (this.#beginNext(now)) await undefined;
+    }
+    this.#beginning = false;
+  }
+
+  /** Begins the next lease unless it was withdrawn. Returns whether it has begun. */
+  #beginNext(now: number): boolean {
+    const arrival = this.#arrivals[0] as Arrival;
+    const index = arrival.next++;
+    if (arrival.next === arrival.batch.size) this.#arrivals.shift();
+    arrival.states.startedMs[index] = now;
+    if (!arrival.states.change(index, State.WAITING, State.RUNNING)) return false;
+    const attempt = new Attempt(arrival, index, this);
+    this.#running.set(attempt.serial, attempt);
+    void this.#run(attempt, arrival.batch.payload(index));
+    return true;
+  }
+
+  async #run(attempt: Attempt, payload: Uint8Array): Promise<void> {
+    const { execution, states, index } = attempt;
+    let result: Encoded | undefined;
+    let thrown: unknown;
+    try {
+      result = this.handlers.encodeResult(await this.handlers.call(payload, execution), execution);
+    } catch (error) {
+      thrown = unwrapShutdown(error);
+    }
+    states.endedMs[index] = Date.now();
+    if (!result || attempt.progress || !states.succeed(index, result)) this.#postOutcome(attempt, result, thrown);
+    else if (!this.liveness.swapAwake(true)) this.post({ kind: "wake" });
+    this.#running.delete(attempt.serial);
+    this.#resume();
+  }
+
+  #postOutcome(attempt: Attempt, value: Encoded | undefined, thrown: unknown): void {
+    const { serial, states, index, progress } = attempt;
+    const failure = value ? undefined : failureOf(thrown);
+    // Posting a view would clone its whole buffer.
+    const result = value && {
+      data: value.data.length ? new Uint8Array(value.data) : new Uint8Array(),
+      encoding: value.encoding,
+    };
+    states.change(index, State.RUNNING, State.RETURNED);
+    this.post({ kind: "returned", serial, progress, result, failure });
+    const reason = states.stopReason(index);
+    if (reason) this.onStop(serial, reason);
+    else if (failure && !failure.snooze && !attempt.stopped) this.handlers.onFailure(thrown, attempt.execution);
+  }
+}

@@ -1,0 +1,170 @@
+/** Tests of the built package that need no cluster. */
+
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { bytes, Client, json, PermanentError, Snooze, task, testExecution, text, Worker } from "raftsched";
+import { ResultEncoding } from "raftsched/v1/execution";
+import { LeaseBatchSchema } from "raftsched/v1/worker";
+import { failureOf } from "../dist/cjs/failures.js";
+import { Batch } from "../dist/cjs/session/batch.js";
+import { Credit } from "../dist/cjs/session/credit.js";
+import { tokenSource } from "../dist/cjs/token.js";
+import { decodeResult } from "../dist/cjs/values.js";
+
+const echo = task("echo");
+const loggerTo = (lines) => ({ info() {}, warn: (line) => lines.push(line) });
+
+test("import and require give the same objects", async () => {
+  for (const name of ["raftsched", "raftsched/v1/job"]) {
+    assert.deepEqual({ ...(await import(name)) }, { ...createRequire(import.meta.url)(name) });
+  }
+});
+
+test("unknown names and wrong types are refused at every depth", async () => {
+  const client = new Client();
+  // A closed client sends nothing, even if a check is missing.
+  client.close();
+  for (const [field, call] of [
+    ["delay", () => client.create("a", { delay: 1 })],
+    ["jitter", () => client.create("a", { jitter: 5 })],
+    ["queue", () => client.create("a", { queue: 5 })],
+    ["retry.attempts", () => client.create("a", { retry: { attempts: 1 } })],
+    ["schedule.cron", () => client.create("a", { schedule: { cron: "* * * * *" } })],
+    ["after", () => client.createWorkflow([{ name: "b", handler: "a", after: ["a"] }])],
+    ["jobs[1]", () => client.createMany([{ handler: "a" }, { handler: "a", priority: -1 }])],
+    ["filter.colour", () => client.jobs({ colour: "red" }).next()],
+    ["force", () => client.cancel(1n, { force: true })],
+    ["task", () => client.send("a", {})],
+    ["attempts", () => task("a", { attempts: 1 })],
+    ["tls.ca", () => new Client({ tls: { ca: "" } })],
+    ["queues", () => new Worker({ queues: "mail" })],
+    ["handle", () => new Worker().handle("a", () => {})],
+    ["ttl", () => testExecution().dedup(text, () => "", { ttl: 1 })],
+  ]) {
+    await assert.rejects(async () => call(), { reason: "INVALID_FIELD", field });
+  }
+});
+
+test("a result is read by its encoding", () => {
+  const number = json((value) => (typeof value === "number" ? value : assert.fail()));
+  for (const [decode, stored, encoding, expected] of [
+    [text, '"a"', "JSON", "a"],
+    [text, '"a"', "UNSPECIFIED", '"a"'],
+    [bytes, '"-_8="', "JSON_BYTES", Buffer.from("fbff", "hex")],
+    [json(), "12", "TEXT", "12"],
+    [number, "12", "TEXT", 12],
+    [json(), "[1]", "TEXT", [1]],
+    [json(), "ch_1", "UNSPECIFIED", "ch_1"],
+    [json(), "", "UNSPECIFIED", undefined],
+  ]) {
+    assert.deepEqual(decodeResult(decode, Buffer.from(stored), ResultEncoding[encoding]), expected);
+  }
+});
+
+test("every attempt gets the same value from dedup", async () => {
+  for (const value of ["ch_1", "9007199254740993", "", "{}", 1, null, undefined]) {
+    const keys = new Map();
+    await testExecution({ keys }).dedup(json(), () => value);
+    assert.equal(await testExecution({ keys }).dedup(json(), assert.fail), value);
+  }
+});
+
+test("the first middleware is the outermost", async () => {
+  const worker = new Worker().handle(echo, (value) => value);
+  for (const name of "ab") worker.use(async (_, next) => `${name}(${await next()})`);
+  assert.equal(await worker.test(echo, "x"), "a(b(x))");
+});
+
+test("a failing error hook is logged, and the next one still runs", async () => {
+  const [lines, errors] = [[], []];
+  const strict = task("strict", { payload: json(() => assert.fail("invalid")) });
+  const worker = new Worker({ logger: loggerTo(lines) }).handle(strict, () => {});
+  worker.onError(() => assert.fail("broken")).onError((error) => errors.push(error));
+  await assert.rejects(worker.test(strict, 1), PermanentError);
+  assert.equal(errors.length, 1);
+  assert.match(lines[1], /error hook failed.*broken/);
+});
+
+test("a wait that draining aborts is a snooze", async () => {
+  const worker = new Worker().handle(echo, (_, { draining }) => sleep(1e6, 0, { signal: draining }));
+  await assert.rejects(worker.test(echo, 1, { draining: AbortSignal.abort() }), Snooze);
+});
+
+test("a test's execution has progress and upstreams", async () => {
+  const reports = [];
+  const execution = testExecution({ lastProgress: 2, upstreams: { a: 3 }, onProgress: (one) => reports.push(one) });
+  execution.progress(execution.lastProgress(json()) + (await execution.upstreamResult("a", json())));
+  assert.deepEqual(reports, [5]);
+  assert.equal(JSON.parse(JSON.stringify(execution)).upstreams[0].jobId, "2");
+});
+
+test("secrets are masked before an error is truncated", () => {
+  const own = "an/own+token-0123";
+  tokenSource(own);
+  tokenSource("word");
+  const key = `-----BEGIN PRIVATE KEY-----\n${"A".repeat(64)}\n-----END PRIVATE KEY-----`;
+  const padding = ".".repeat(4_090);
+  for (const secret of [own, encodeURIComponent(own), `rst_${"a".repeat(32)}`, `whsec_${"A".repeat(32)}`, key]) {
+    assert.equal(failureOf(new Snooze(1, padding + secret)).error, `${padding}***`);
+  }
+  assert.equal(failureOf(new Snooze(1, "a word, Bearer word")).error, "a word, Bearer ***");
+});
+
+test("a token file that cannot be reloaded is logged once", (context) => {
+  const [directory, lines, environment] = [mkdtempSync(join(tmpdir(), "token")), [], process.env];
+  context.after(() => {
+    process.env = environment;
+    rmSync(directory, { recursive: true });
+  });
+  const path = join(directory, "token");
+  process.env = { RAFTSCHED_TOKEN_FILE: path };
+  writeFileSync(path, "first");
+  const token = tokenSource(undefined, loggerTo(lines).warn);
+  writeFileSync(path, "");
+  assert.deepEqual([token(true), token(true), lines.length], ["first", "first", 1]);
+  assert.match(lines[0], /empty/);
+});
+
+test("a batch is read as the generated code wrote it", () => {
+  const columns = { executionIds: [1n, 2n ** 64n - 1n], jobIds: [3n, 4n], attempts: [1, 300] };
+  const written = create(LeaseBatchSchema, {
+    ...columns,
+    scheduledForMs: [-5n, 1_700_000_000_001n],
+    kinds: [{ handler: "a" }, { handler: "b" }],
+    kindIndexes: [1, 0],
+    payloads: [new Uint8Array(), new Uint8Array(200).fill(7)],
+    wantsReceipt: true,
+  });
+  const batch = new Batch(toBinary(LeaseBatchSchema, written));
+  for (const [name, values] of Object.entries(columns)) assert.deepEqual(batch[name], values);
+  assert.deepEqual(batch.scheduledForMs, [-5, 1_700_000_000_001]);
+  assert.deepEqual([batch.payload(0), batch.payload(1)], written.payloads);
+  assert.deepEqual([batch.kind(0).handler, batch.header.wantsReceipt], ["b", true]);
+});
+
+test("only quick handlers earn a prefetch, which is withdrawn when they end", () => {
+  const [credit, sent] = [new Credit(), []];
+  const stream = {
+    granted: 0,
+    announced: 0,
+    received: 0,
+    send: ({ value }) => sent.push(value),
+    get credit() {
+      return this.granted;
+    },
+  };
+  for (const durationMs of [0, 1, 500]) credit.onHandlerEnd(durationMs);
+  credit.send([stream], 4);
+  for (let tick = 0; tick < 20; tick++) credit.tick();
+  credit.send([stream], 4);
+  assert.deepEqual(sent, [
+    { total: 6n, withdraw: false },
+    { total: 4n, withdraw: true },
+  ]);
+});
