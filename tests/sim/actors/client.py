@@ -11,6 +11,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from raftsched.model import levels
 from raftsched.model.errors import (
     ExecutionNotFound,
     IdempotencyConflict,
@@ -20,6 +21,7 @@ from raftsched.model.errors import (
     JobNotFound,
     JobRunning,
     NameTaken,
+    NodeTooOld,
     NoQuorum,
     OutcomeUnknown,
     RaftschedError,
@@ -319,10 +321,15 @@ class SimClient(ChangeCalls):
         if hopeful and self._rng.random() < 0.6:
             dead = hopeful
         chosen = self._rng.sample(dead, min(len(dead), 2))
+        keeps = chosen[0] % 2 == 0 and all(
+            node.is_responsive and node.live.engine.machine.level >= levels.LEVEL_4 for node in self._nodes
+        )
+        replay = execution_pb2.ReplayDeadLettersRequest(execution_ids=chosen, keep_progress=keeps)
         try:
-            replayed = await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=chosen))
-        except (IllegalTransition, ExecutionNotFound):
-            # The job was cancelled or deleted, or another client has replayed the dead letter.
+            replayed = await self._call("replay", replay)
+        except (IllegalTransition, ExecutionNotFound, NodeTooOld):
+            # The job was cancelled or deleted, another client has replayed the dead letter, or the node has restarted
+            # from a state of an earlier level.
             return
         self._ledger.response_index = max(self._ledger.response_index, replayed.index)
         for old, new in zip(chosen, replayed.new_execution_ids, strict=True):

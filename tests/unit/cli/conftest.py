@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from raftsched.cli.local.cluster import LocalCluster
 from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
+from raftsched.model import levels
 from tests.waiting import DEADLINE_S, until
 
 SHELL_QUEUE = "shell"
@@ -58,6 +59,9 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
     with LocalCluster(directory, free_ports(1), "cli-tests") as cluster:
         cluster.start_nodes()
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
+        cluster.wait_for(
+            lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, DEADLINE_S, "the highest level"
+        )
         cluster.start_worker("shell worker", ["--shell", "--queue", SHELL_QUEUE, "--name", "shell"])
         yield CommandLine(cluster.addresses[1])
 
