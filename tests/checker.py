@@ -50,8 +50,8 @@ class Run:
     """One call of a handler, as the worker process logged it.
 
     `ended_ms` is None if the process died or the handler was cancelled. `scheduled_for_ms`, `attempt`, `execution` and
-    `token` are None if the handler cannot know them. `snoozed` means that the handler asked to run again later, which
-    uses no attempt.
+    `token` are None if the handler cannot know them. `snoozed` means that the handler asked to run again later, or
+    that a stopping worker released the execution. Neither uses an attempt.
     """
 
     key: str

@@ -2,6 +2,8 @@
 
 import gc
 
+from raftsched.process_one import exit_at_sigterm
+
 
 def run() -> None:
     """Runs the command line.
@@ -9,6 +11,7 @@ def run() -> None:
     Imports create only long-lived objects. Exempting them from garbage collection, during the import and at exit, saves
     about a sixth of a short command's run time.
     """
+    exit_at_sigterm()
     gc.disable()
     from raftsched.cli.main import main
 

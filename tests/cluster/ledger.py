@@ -11,11 +11,12 @@ from dataclasses import dataclass, field, replace
 import grpc
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from raftsched.model.retry import SHUTDOWN_CLASS
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.checker import Accepted, Completion, Report, Skip, check
+from tests.checker import Accepted, Completion, Report, Run, Skip, check
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 HANDLER = "record"
 
@@ -158,6 +159,14 @@ class Ledger:
         skipped = self.cluster.api.skips(entry.job_id) if entry.every_ms else ()
         return self.cluster.api.executions(entry.job_id), skipped
 
+    def _was_released(self, run: Run, stored: set[int]) -> bool:
+        """Whether the cluster has recorded that a graceful stop of the worker interrupted the run."""
+        if run.ended_ms is not None or run.execution not in stored:
+            return False
+        request = execution_pb2.GetExecutionRequest(id=run.execution, read=job_pb2.ReadOptions(linearizable=True))
+        found = self.cluster.api.call(lambda node: node.executions.GetExecution(request, timeout=DEADLINE_S))
+        return any((one.token, one.error_class) == (run.token, SHUTDOWN_CLASS) for one in found.execution.attempts)
+
     def check(self, allowance_ms: int, *, bounded_extra_runs: bool = True) -> Report:
         """Returns `report`, and asserts that it has no findings."""
         report = self.report(allowance_ms, bounded_extra_runs=bounded_extra_runs)
@@ -170,12 +179,14 @@ class Ledger:
         Call it when the cluster has no backlog, because every occurrence that was due before now must have run.
         """
         completions, skips, lost_leases = [], [], {}
+        stored: set[int] = set()
         created = [(key, entry) for key, entry in self.entries.items() if entry.job_id]
         with ThreadPoolExecutor(READERS) as pool:
             records = pool.map(lambda item: self._read(item[1]), created)
             for (key, _), (executions, skipped) in zip(created, records, strict=True):
                 lost_leases[key] = sum(execution.lost_leases for execution in executions)
                 for execution in executions:
+                    stored.add(execution.id)
                     scheduled_for_ms = execution.scheduled_for.ToMilliseconds()
                     if execution.state == execution_pb2.EXECUTION_STATE_SUCCEEDED:
                         completions.append(Completion(key, scheduled_for_ms, execution.id, execution.token))
@@ -184,7 +195,7 @@ class Ledger:
                 skips += [_skip(key, skip) for skip in skipped]
         return check(
             [_with_targets(entry) for entry in self.entries.values()],
-            self.cluster.runs(),
+            [replace(run, snoozed=True) if self._was_released(run, stored) else run for run in self.cluster.runs()],
             allowance_ms=allowance_ms,
             read_ms=now_ms() + allowance_ms,
             completions=completions,

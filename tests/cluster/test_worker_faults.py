@@ -93,6 +93,21 @@ def test_a_worker_finishes_its_running_executions_on_sigterm(cluster: Cluster) -
     assert ledger.completed() == COUNT
 
 
+@pytest.mark.soak
+def test_runs_that_outlast_the_grace_period_lose_no_lease(cluster: Cluster, block_file: Path) -> None:
+    stopping = cluster.start_worker("stopping", "--grace=1ms")
+    ledger = start_long_runs(cluster, blocked_by=str(block_file))
+    assert stopping.terminate() == 0
+    block_file.unlink()
+    cluster.start_worker("second")
+    until(ledger.one_offs_done, "all have run on the other worker")
+    cluster.wait_drained()
+    assert ledger.check(ALLOWANCE_MS).extra_runs == 0
+    for entry in ledger.entries.values():
+        (execution,) = cluster.api.executions(entry.job_id)
+        assert (execution.attempt, execution.lost_leases, execution.worker) == (1, 0, "second")
+
+
 def test_a_job_with_an_unknown_handler_says_why_it_waits_and_other_jobs_still_run(cluster: Cluster) -> None:
     cluster.start_worker("worker-1")
     job = job_pb2.Job(handler="nobody.has-this", run_at=timestamp(now_ms()))

@@ -57,6 +57,7 @@ from raftsched.client.cluster_values import (
 )
 from raftsched.client.context import Context, ExecutionStopped, StopReason, current_context
 from raftsched.client.dedup import Dedup, KeyBusy
+from raftsched.client.draining import Draining
 from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.errors import (
     BackfillNotFound,
@@ -255,6 +256,7 @@ __all__ = [
     "DependencyRule",
     "DirectSender",
     "DisksNearlyFull",
+    "Draining",
     "EnsureOutcome",
     "Ensured",
     "EtagMismatch",

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftsched.client.async_client import Client
 from raftsched.client.dedup import Calls, Dedup
+from raftsched.client.draining import Draining
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.notes import Notes
@@ -33,6 +34,7 @@ class StopReason(StrEnum):
     LEASE_LOST = "LEASE_LOST"
     # The job's next occurrence replaced the execution, under the overlap policy REPLACE.
     REPLACED = "REPLACED"
+    # The worker is stopping, and its grace period is over. The execution runs again, and no failure is counted.
     SHUTDOWN = "SHUTDOWN"
 
 
@@ -286,6 +288,14 @@ class Context:
         # The fast decoder `_scan_json` handles only UTF-8 without surrounding whitespace. Any other payload goes to
         # `json.loads`, which takes twice as long.
         return value if end == len(text) else json.loads(payload)
+
+    @property
+    def draining(self) -> Draining:
+        """Becomes true as soon as the worker begins to stop. The handler then has the grace period to finish.
+
+        A handler that needs longer should save its progress and raise `Snooze(0)`, to continue on another worker.
+        """
+        return self._block.draining
 
     @property
     def cancelled(self) -> threading.Event:

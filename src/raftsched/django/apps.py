@@ -33,6 +33,9 @@ class RaftschedConfig(AppConfig):
         app._packages = tuple(config.name for config in apps.get_app_configs())
         app._time_zone = chosen.time_zone.key if chosen.time_zone else ""
         app.concurrency = chosen.concurrency
+        app.max_jobs_per_process = chosen.max_jobs_per_process or app.max_jobs_per_process
+        app.max_memory = chosen.max_memory or app.max_memory
+        app.stuck_after = chosen.stuck_after or app.stuck_after
         app.send_timeout = chosen.send_timeout
         # Tests that change INSTALLED_APPS make Django call this method again.
         if not isinstance(app.sender, TransactionSender):

@@ -12,6 +12,9 @@ from django.core.signals import setting_changed
 from django.db import DEFAULT_DB_ALIAS
 from django.dispatch import receiver
 
+from raftsched.client.errors import InvalidField
+from raftsched.client.worker.recycling import memory_limit_bytes
+
 NAME = "RAFTSCHED"
 
 
@@ -27,6 +30,9 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
     # The default is low because each running attempt may use a database connection, and PostgreSQL allows only 100
     # connections by default.
     concurrency: pydantic.PositiveInt = 10
+    max_jobs_per_process: pydantic.PositiveInt | None = None
+    max_memory: int | str | None = None
+    stuck_after: Annotated[timedelta, pydantic.Field(gt=timedelta(0))] | None = None
     modules: tuple[str, ...] = ("tasks",)
     send_timeout: Annotated[timedelta, pydantic.Field(gt=timedelta(0))] | None = None
     outbox: bool = False
@@ -44,6 +50,10 @@ def settings() -> Settings:
         keys = ", ".join(map(str.upper, Settings.model_fields))
         problem = f"is not a known key; the keys are {keys}" if first["type"] == "extra_forbidden" else first["msg"]
         raise ImproperlyConfigured(f"{NAME}{''.join(f'[{key!r}]' for key in first['loc'])}: {problem}") from None
+    try:
+        memory_limit_bytes(found.max_memory)
+    except InvalidField as error:
+        raise ImproperlyConfigured(f"{NAME}['MAX_MEMORY']: {error.message}") from None
     if found.outbox and found.outbox_database not in project.DATABASES:
         raise ImproperlyConfigured(f"{NAME}['OUTBOX_DATABASE']: DATABASES has no {found.outbox_database!r}")
     return found

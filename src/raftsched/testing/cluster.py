@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar, cast
 
 import grpc
 
+from raftsched.client.draining import Draining
 from raftsched.client.errors import InvalidField, UnknownName
 from raftsched.client.messages.fields import as_span, require
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -21,7 +22,7 @@ from raftsched.client.transport.loop_thread import LoopThread
 from raftsched.client.values import Job
 from raftsched.client.worker.app import Worker
 from raftsched.client.worker.output import copy_logs, copy_prints
-from raftsched.testing.attempts import Ran
+from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
 from raftsched.testing.real_time import with_real_time
@@ -70,6 +71,8 @@ class LocalCluster:
         self._workers: list[Worker] = []
         self._is_working = False
         self._is_closed = False
+        # The `Context.draining` of the running attempt or, if none is running, of the next.
+        self._draining = Draining()
         with ExitStack() as stack:
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftsched-testing-")))
             self._thread = LoopThread()
@@ -164,6 +167,22 @@ class LocalCluster:
         self._check_idle()
         self._on_node(_jump(self._node, self._end_ms(until)))
 
+    def drain(self) -> None:
+        """Sets `Context.draining` for the running attempt or, if none is running, for the next one.
+
+        Later attempts run as if on a new worker. Any thread may call this, and so may a mock that the handler calls.
+        """
+        self._draining.set()
+
+    @contextmanager
+    def _drainable(self, call: HandlerCall) -> Iterator[None]:
+        block, _ = call.context.location
+        block.draining = self._draining
+        try:
+            yield
+        finally:
+            self._draining = Draining()
+
     def _work(self, until: Until, *, only_one: bool = False) -> list[Ran]:
         __tracebackhide__ = True
         if asyncio._get_running_loop() is not None and not self._is_working:
@@ -173,10 +192,11 @@ class LocalCluster:
                 hooks = self._runner.run(self._run_start_hooks())
                 stack.callback(lambda: self._runner.run(hooks.aclose()))
             while call := self._on_node(work_loop.next_call()):
-                if call.is_async:
-                    self._runner.run(call.amake())
-                else:
-                    call.make()
+                with self._drainable(call):
+                    if call.is_async:
+                        self._runner.run(call.amake())
+                    else:
+                        call.make()
         return self._raise_if_failed(work_loop.ran)
 
     async def _awork(self, until: Until, *, only_one: bool = False) -> list[Ran]:
@@ -186,7 +206,8 @@ class LocalCluster:
                 # Waiting for the next handler call blocks the test's event loop, which is safe because the node runs on
                 # a loop of its own. As a result, a cancellation of the test can arrive only while a handler runs.
                 while call := self._on_node(work_loop.next_call()):
-                    await call.amake()
+                    with self._drainable(call):
+                        await call.amake()
         return self._raise_if_failed(work_loop.ran)
 
     async def _run_start_hooks(self) -> AsyncExitStack:

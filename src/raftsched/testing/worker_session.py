@@ -8,6 +8,7 @@ import asyncio
 import copy
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
@@ -52,7 +53,7 @@ class _Relayed(HandlerRegistry):
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         return [
-            Handler(real.name, partial(self._worker_session.relay, real), Mode.ASYNC)
+            replace(real, function=partial(self._worker_session.relay, real), mode=Mode.ASYNC)
             for real in self._real.all_for(names)
         ]
 

@@ -150,6 +150,7 @@ class Settings(SimpleTestCase):
             ({"NODE": []}, r"RAFTSCHED\['NODE'\]: is not a known key; the keys are NODES, "),
             ({"NODES": "host:7101"}, r"RAFTSCHED\['NODES'\]: "),
             ({"CONCURRENCY": 0}, r"RAFTSCHED\['CONCURRENCY'\]: .*greater than 0"),
+            ({"MAX_MEMORY": 512_000}, r"RAFTSCHED\['MAX_MEMORY'\]: .*512MiB"),
             ({"RELAY": {"pol": 1}}, r"RAFTSCHED\['RELAY'\]\['pol'\].*'poll'"),
             ({"OUTBOX": True, "OUTBOX_DATABASE": "main"}, "DATABASES has no 'main'"),
         ):

@@ -300,7 +300,7 @@ async def test_the_execution_of_a_handler_that_ignores_the_stop_is_released(clus
         (entry,) = cluster.add("deaf")
         await cluster.until(lambda: entry.started)
     release.set()
-    assert (entry.state, entry.errors) == ("PENDING", [])
+    assert [one.error_class for fail in cluster.all_messages("fail") for one in fail.failures] == ["raftsched.Shutdown"]
 
 
 async def test_a_worker_that_never_connected_stops_and_can_serve_again(cluster, worker, caplog):

@@ -18,7 +18,8 @@ from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.parsing.amounts import read_duration_ms
 from raftsched.cli.parsing.text_files import has_undecoded, read_file, with_unix_line_ends
-from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address, parse_size
+from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address
+from raftsched.client.sizes import parse_size
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings

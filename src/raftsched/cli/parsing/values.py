@@ -1,4 +1,4 @@
-"""Parsers and click parameter types for simple values: durations, sizes, zones, addresses, paths and keywords.
+"""Parsers and click parameter types for simple values: durations, zones, addresses, paths and keywords.
 
 DURATION converts to milliseconds.
 """
@@ -7,7 +7,6 @@ import os
 import re
 import time
 from collections.abc import Callable
-from decimal import Decimal
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -22,19 +21,9 @@ from raftsched.model.errors import InvalidField
 
 T = TypeVar("T")
 
-_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?)(?:b|bytes|([kmgt])(b|ib?))")
 _SYNONYMS = {"warn": "warning", "err": "error", "canceled": "cancelled"}
 _LOCALTIME = Path("/etc/localtime")
 _HOST = re.compile(r"(?:\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?)\Z")
-
-
-def parse_size(text: str) -> int:
-    """Reads "512MiB", "1.5 GiB" and "1GB" (1,000,000,000) as bytes. Raises ValueError."""
-    found = _SIZE.fullmatch("".join(text.lower().split()))
-    if found is None:
-        raise ValueError(f"{text!r} is not a size: write a number with a unit, such as 512MiB, 2GiB or 1GB")
-    power = "kmgt".index(found[2]) + 1 if found[2] else 0
-    return int(Decimal(found[1]) * (1000 if found[3] == "b" else 1024) ** power)
 
 
 def parse_zone(name: str) -> ZoneInfo:

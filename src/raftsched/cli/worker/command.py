@@ -18,8 +18,9 @@ from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.worker.shell_process import own_account
-from raftsched.client import Worker, enable_tracing
+from raftsched.client import InvalidField, Worker, enable_tracing
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
+from raftsched.client.worker.recycling import memory_limit_bytes
 from raftsched.client.worker.signals import surviving_sighup
 from raftsched.node.logs import event_formatter
 
@@ -30,6 +31,13 @@ _URL_VARIABLE = "RAFTSCHED_HANDLER_URL"
 _SECRET_IN_URL = re.compile(r"//[^/]*@|\?")
 _SECRET_HEADER = re.compile(r"^[^:]*(auth|cookie|key|secret|token)", re.IGNORECASE)
 _HTTP_TIMEOUT_MS = 600_000
+
+
+def _memory_limit(_context: click.Context, _option: click.Parameter, size: str | None) -> int | None:
+    try:
+        return memory_limit_bytes(size)
+    except InvalidField as error:
+        raise click.BadParameter(error.message) from None
 
 
 @click.command("worker")
@@ -77,6 +85,27 @@ _HTTP_TIMEOUT_MS = 600_000
     metavar="DURATION",
     help="Time that handlers get to finish when the worker stops.  [default: the application's]",
 )
+@click.option(
+    "--stuck-after",
+    "stuck_after_ms",
+    type=DURATION,
+    metavar="DURATION",
+    help="Time after which a stopped handler that still runs is logged as stuck.  [default: the application's]",
+)
+@click.option(
+    "--max-jobs-per-process",
+    type=WholeNumber(1),
+    help="Replace a handler process (process=True) after this many jobs.  [default: the application's]",
+)
+@click.option(
+    "--max-memory",
+    callback=_memory_limit,
+    metavar="SIZE",
+    help="Replace a handler process that exceeds this size after a job, such as 512MiB.  [default: the application's]",
+)
+@click.option(
+    "--register-schedules", is_flag=True, help="Register the tasks' schedules and exit, without running jobs."
+)
 @click.option("--reload", is_flag=True, help="For development: restart when a Python file in this directory changes.")
 @click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
 @click.option("--log-format", type=Keyword(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
@@ -93,6 +122,10 @@ def worker(
     concurrency: int | None,
     name: str,
     grace_ms: int | None,
+    stuck_after_ms: int | None,
+    max_jobs_per_process: int | None,
+    max_memory: int | None,
+    register_schedules: bool,
     reload: bool,
     trace: bool,
     log_format: str,
@@ -120,12 +153,13 @@ def worker(
     Examples:
       raftsched worker mail:app
       raftsched worker mail:app --reload
+      raftsched worker mail:app --register-schedules
       raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
       raftsched worker --shell --queue shell
       raftsched worker --http http://localhost:8000/jobs --queue web
 
     \b
-    Exit codes: 0 stopped by a signal, 1 the cluster refused it or it failed, 2 wrong usage.
+    Exit codes: 0 stopped by a signal or schedules registered, 1 the cluster refused it or it failed, 2 wrong usage.
     """
     with surviving_sighup(), exit_on_failure(as_json=False):
         if bool(application) + shell + (url is not None) != 1:
@@ -134,6 +168,12 @@ def worker(
             raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
         if reload and not application:
             raise Failure("--reload goes with MODULE:APP", exit_code=USAGE)
+        if (max_jobs_per_process or max_memory) and not application:
+            raise Failure("--max-jobs-per-process and --max-memory go with MODULE:APP", exit_code=USAGE)
+        if register_schedules and (reload or not application):
+            raise Failure("--register-schedules goes with MODULE:APP, and without --reload", exit_code=USAGE)
+        if stuck_after_ms == 0:
+            raise Failure("--stuck-after must be longer than 0s", exit_code=USAGE)
         connection = chosen_connection(nodes)
         if reload:
             _module_and_attribute(application or "")
@@ -155,7 +195,14 @@ def worker(
         app.concurrency = concurrency or app.concurrency
         app.name = name or app.name
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
+        app.stuck_after = app.stuck_after if stuck_after_ms is None else timedelta(milliseconds=stuck_after_ms)
+        app.max_jobs_per_process = max_jobs_per_process or app.max_jobs_per_process
+        app.max_memory = max_memory or app.max_memory
         _add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+        if register_schedules:
+            with bounded_exit(app.grace.total_seconds()):
+                _register_schedules(app)
+            return
         _warn_about_secrets(url or "", headers)
         if log_format != "json":
             served = ", ".join(app.handler_names) or "any handler"
@@ -164,6 +211,13 @@ def worker(
             _warn(app)
         with bounded_exit(app.grace.total_seconds()):
             app.run()
+
+
+def _register_schedules(app: Worker) -> None:
+    # Code that no worker could serve must not change the schedules.
+    app._check_for_serving()
+    lines = [f"{effect.name}: {effect.outcome.lower().replace('_', ' ')}" for effect in app.register_schedules()]
+    click.echo("\n".join(lines) or "the application has no schedules")
 
 
 def _trace() -> None:

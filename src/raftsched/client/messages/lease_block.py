@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import cached_property
 
 from raftsched.client.dedup import Calls
+from raftsched.client.draining import Draining
 from raftsched.v1 import worker_pb2
 
 
@@ -41,6 +42,11 @@ class Block:
     def attempts(self) -> list[int]:
         """The attempt number of each execution; empty if all are first attempts."""
         return self.batch.attempts[:]
+
+    @cached_property
+    def draining(self) -> Draining:
+        """The worker's drain signal, which the worker assigns. Without a worker, it is never set."""
+        return Draining()
 
     def require_calls(self) -> Calls:
         """Returns the interface for calls to the cluster.

@@ -73,7 +73,13 @@ class TaskApp(Origin):
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def task(
-        self, *, name: str = "", process: bool = False, inline: bool = False, **settings: Unpack[TaskSettings]
+        self,
+        *,
+        name: str = "",
+        process: bool = False,
+        inline: bool = False,
+        keep_success_output: bool = False,
+        **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
         self,
@@ -83,6 +89,7 @@ class TaskApp(Origin):
         name: str = "",
         process: bool = False,
         inline: bool = False,
+        keep_success_output: bool = False,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.
@@ -99,6 +106,7 @@ class TaskApp(Origin):
             name: The handler name in the task's jobs. Default: "module.function".
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
+            keep_success_output: Stores the output of successful attempts too; see `handler`.
             settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered.
         """
 
@@ -109,8 +117,10 @@ class TaskApp(Origin):
                 raise InvalidField("a task has no self or cls: use a function, and send it an id", field="function")
             body, queue = Body(function, name or default_name(function)), settings.get("queue") or self._task_queue
             task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
-            self._add_task(body, queue, process=process, inline=inline)
+            self._add_task(body, queue, process=process, inline=inline, keep_success_output=keep_success_output)
             self._tasks[task.name] = task
+            if task.schedule is not None:
+                self._schedule_added()
             return task
 
         return register if function is None else register(function)
@@ -142,7 +152,7 @@ class TaskApp(Origin):
         return await self._acall(partial(self._in_namespace, self._registrar().register))
 
     def _registrar(self) -> Registrar:
-        schedules = {name: self._with_time_zone(task.schedule) for name, task in self._tasks.items()}
+        schedules = {name: self._with_time_zone(task.schedule) for name, task in self._tasks.copy().items()}
         is_unique = self.application not in ("", self._derived_application)
         return Registrar(schedules, self.application, is_unique=is_unique, packages=self._packages)
 
@@ -177,8 +187,12 @@ class TaskApp(Origin):
             connection = connection._replace(credentials=None)
         return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
 
-    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
+    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool) -> None:
         """Registers the task's handler."""
+        raise NotImplementedError
+
+    def _schedule_added(self) -> None:
+        """Called after a task with a schedule was defined, on the thread that defined it."""
         raise NotImplementedError
 
 

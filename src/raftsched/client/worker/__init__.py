@@ -6,7 +6,7 @@ executions of one `LeaseBatch` message, which share a fencing token.
 
 * Connections, heartbeats and leases: `streams`, `session`, `leases`.
 * Flow control, that is, how much work to request: `credit`, `stalls`.
-* Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`.
+* Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`, `recycling`.
 * Detecting run timeouts, stuck handlers and a blocked event loop: `watchdog`, `loop_watch`.
 * Sending results: `ack_buffer`.
 * Application code that runs around handlers: `middleware`, `hooks`.

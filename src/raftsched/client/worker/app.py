@@ -6,6 +6,7 @@ talks to the cluster and runs the handlers.
 
 import asyncio
 import contextlib
+import contextvars
 import logging
 import os
 import socket
@@ -30,9 +31,12 @@ from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
+from raftsched.client.worker.recycling import Recycling, memory_limit_bytes, resident_bytes
 from raftsched.client.worker.signals import on_signals, surviving_sighup
 from raftsched.client.worker.tasks import cancel_remaining_tasks, run_despite_exits
 from raftsched.client.worker.threads import DaemonExecutor
+from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S
+from raftsched.process_one import exit_at_sigterm
 
 if TYPE_CHECKING:
     import grpc
@@ -65,7 +69,7 @@ class WorkerStats:
     # because the lease had already ended, by expiry, a run timeout or a cancellation.
     confirmed: int = 0
     stale: int = 0
-    # The attempts that the worker has reported as snoozed by their handlers.
+    # The attempts that the worker has reported as snoozed, by their handlers or at the end of the grace period.
     snoozed: int = 0
     # Leased executions that are waiting for a free handler slot.
     waiting: int = 0
@@ -98,7 +102,7 @@ class Worker(TaskApp):
         name: The worker's name in the cluster status and in the records of attempts. Default: the host name and process
             id.
         grace: How long running handlers may take to finish after a stop request. Handlers that are still running then
-            are cancelled, and get two more seconds to clean up.
+            are cancelled, and get two more seconds to clean up. Their executions run again, without counting a failure.
         prefetch_limit: The maximum number of executions to request in advance. Within this limit, the worker requests
             only as many as its handlers can start within half a second.
         credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
@@ -112,6 +116,11 @@ class Worker(TaskApp):
             deleted from the code is removed from the cluster, once no running worker has it.
         send_timeout: How long a task's `send` may try to reach the cluster. The default is RAFTSCHED_SEND_TIMEOUT (in
             seconds), or else the timeout of an assigned `client`, or else 5 seconds.
+        max_jobs_per_process: Replaces a handler process (see `process=True`) after it has run this many attempts.
+        max_memory: Replaces a handler process whose resident memory exceeds this size after an attempt. It is a text
+            such as "512MiB", or a number of bytes. A running attempt is never interrupted. Linux only.
+        stuck_after: A handler that still runs this long after it was stopped is logged as stuck. If every slot holds a
+            handler that was stopped ten times as long ago, the worker ends with HandlersStuck.
     """
 
     def __init__(
@@ -130,6 +139,9 @@ class Worker(TaskApp):
         namespace: str = "default",
         application: str = "",
         send_timeout: timedelta | float | None = None,
+        max_jobs_per_process: int | None = None,
+        max_memory: int | str | None = None,
+        stuck_after: timedelta | float = DEFAULT_STUCK_AFTER_S,
     ) -> None:
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
         self.queues = queues
@@ -138,6 +150,9 @@ class Worker(TaskApp):
         self.name = name or f"{socket.gethostname()}-{os.getpid()}"
         self.grace = _checked_grace(grace)
         self.prefetch_limit = prefetch_limit
+        self.max_jobs_per_process = max_jobs_per_process
+        self.max_memory = max_memory
+        self.stuck_after = stuck_after
         self._check_settings()
         # The default value of `queues`; None if the application passed its own. While `queues` is still this very
         # object, the application has not chosen any queues, and each new task adds its queue to both attributes.
@@ -154,6 +169,8 @@ class Worker(TaskApp):
         self._link: Link | None = None
         # The event loop that runs `serve`; None while the worker is not serving.
         self._loop: asyncio.AbstractEventLoop | None = None
+        # The task that keeps the schedules registered; None unless the worker is taking work.
+        self._registering: asyncio.Task[None] | None = None
         # Whether `run` has called `serve`. An error then reaches the program at once, and need not be logged.
         self._is_in_run = False
         # Set by `stop` on any thread, and cleared when `serve` returns.
@@ -195,7 +212,9 @@ class Worker(TaskApp):
             running=running,
         )
 
-    def handler(self, name: str, *, process: bool = False, inline: bool = False) -> Callable[[F], F]:
+    def handler(
+        self, name: str, *, process: bool = False, inline: bool = False, keep_success_output: bool = False
+    ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
         * An `async def` runs on the event loop, and costs no more than a function call if it never suspends. It must
@@ -212,6 +231,9 @@ class Worker(TaskApp):
         PermanentError is not retried, RetryAfter sets the delay, and Snooze runs the handler again without counting a
         failure. An execution may run more than once; see Context.
 
+        The end of what a failed attempt logged and printed is stored. `keep_success_output=True` stores it for a
+        successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
+
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
         """
         # The name is checked early to catch `@app.handler` without parentheses. The function would then be passed as
@@ -219,7 +241,7 @@ class Worker(TaskApp):
         self._handlers.check_name(name)
 
         def register(function: F) -> F:
-            self._handlers.add(name, function, process=process, inline=inline)
+            self._handlers.add(name, function, process=process, inline=inline, keep_success_output=keep_success_output)
             return function
 
         return register
@@ -311,6 +333,7 @@ class Worker(TaskApp):
         # child.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         use_line_buffering()
+        exit_at_sigterm()
         with surviving_sighup(), default_logging():
             run_despite_exits(serve())
 
@@ -354,6 +377,7 @@ class Worker(TaskApp):
         from raftsched.client.transport.tls import chosen_credentials
         from raftsched.client.worker.link import Link
 
+        self._warn_of_unused_settings()
         credentials = chosen_credentials(self.credentials)
         if self.keep_output:
             copy_prints()
@@ -369,12 +393,14 @@ class Worker(TaskApp):
                 concurrency=self.concurrency,
                 processes=self.processes or os.cpu_count() or 1,
                 prefetch_limit=self.prefetch_limit,
+                recycling=Recycling(self.max_jobs_per_process, memory_limit_bytes(self.max_memory)),
+                stuck_after_s=as_span(self.stuck_after, "stuck_after").total_seconds(),
                 credentials=credentials,
                 token=self.token,
             )
         install_execution_log_filter()
         reaper = asyncio.create_task(reap_orphans())
-        registering = asyncio.create_task(self._register_schedules_in_background(link))
+        self._registering = asyncio.create_task(self._register_schedules_in_background(link))
         taken_signals = contextlib.ExitStack()
         try:
             if signals:
@@ -382,12 +408,12 @@ class Worker(TaskApp):
             link.start()
             await self._until_stopped(link)
             # A draining worker starts no new runs, so its schedules no longer count.
-            registering.cancel()
+            self._stop_registering()
             self._log_stopping(link, signals)
             await link.drain(self._wait_grace_period())
         finally:
             reaper.cancel()
-            registering.cancel()
+            self._stop_registering()
             await link.close()
             taken_signals.close()
 
@@ -403,14 +429,31 @@ class Worker(TaskApp):
         else:
             loop.call_soon_threadsafe(event.set)
 
-    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
-        self._handlers.add_task(body, process=process, inline=inline)
+    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool) -> None:
+        self._handlers.add_task(body, process=process, inline=inline, keep_success_output=keep_success_output)
         self._add_queue(queue)
 
     def _add_queue(self, queue: str) -> None:
         """Adds a task's queue to the served queues, unless the application has set `queues` explicitly."""
         if self.queues is self._implicit_queues and queue not in self.queues:
             self.queues = self._implicit_queues = (*self.queues, queue)
+            if self._link is not None:
+                self._link.queues = self.queues
+
+    def _schedule_added(self) -> None:
+        if (loop := self._loop) is not None:
+            # An empty context, because the caller may be a handler, whose execution the task must not inherit.
+            loop.call_soon_threadsafe(self._restart_registering, context=contextvars.Context())
+
+    def _restart_registering(self) -> None:
+        if self._registering is not None and self._link is not None:
+            self._registering.cancel()
+            self._registering = asyncio.create_task(self._register_schedules_in_background(self._link))
+
+    def _stop_registering(self) -> None:
+        if self._registering is not None:
+            self._registering.cancel()
+            self._registering = None
 
     async def _register_schedules_in_background(self, link: "Link") -> None:
         """Keeps the tasks' schedules registered. An invalid schedule stops the worker."""
@@ -444,6 +487,21 @@ class Worker(TaskApp):
         _check_count(self.concurrency, "concurrency")
         _check_count(self.processes or 1, "processes")
         _check_count(self.prefetch_limit, "prefetch_limit")
+        if self.max_jobs_per_process is not None:
+            _check_count(self.max_jobs_per_process, "max_jobs_per_process")
+        memory_limit_bytes(self.max_memory)
+        if as_span(self.stuck_after, "stuck_after") <= timedelta(0):
+            raise InvalidField("must be longer than 0 seconds", field="stuck_after")
+
+    def _warn_of_unused_settings(self) -> None:
+        """Logs the settings that have no effect. They are no error, because different workers may share settings."""
+        for name in ("max_jobs_per_process", "max_memory"):
+            if getattr(self, name) is not None and not self._handlers.any_in_process:
+                logger.warning("%s has no effect: no task or handler of this worker has process=True", name)
+        if self.max_memory is not None and resident_bytes() is None:
+            logger.warning("max_memory has no effect on a system without /proc: use max_jobs_per_process")
+        if self._handlers.any_keeps_success_output and not self.keep_output:
+            logger.warning("keep_success_output has no effect: this worker has keep_output=False")
 
     async def _until_stopped(self, link: "Link") -> None:
         stopped = asyncio.create_task(self._stop.wait())

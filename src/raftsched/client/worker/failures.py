@@ -6,15 +6,27 @@ from functools import partial
 from types import FrameType
 
 from raftsched.client.context import Context, StopReason
-from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, Report
+from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, Report, report_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.logs import FailureLog
 from raftsched.client.worker.stacks import Raised, TracedFailure, user_frames
 
+_SHUTDOWN_CLASS = "raftsched.Shutdown"
+
 
 def timeout_report(timeout_ms: int) -> Report:
     return Report(f"run timeout of {timeout_ms} ms exceeded", classes=(RUN_TIMEOUT_CLASS,))
+
+
+def shutdown_report(error: BaseException | None) -> Report:
+    """Returns the snooze that releases the lease of a handler that was stopped at the end of the grace period.
+
+    `error` is what the handler has raised since, if anything. It matters only if it is the handler's own snooze.
+    """
+    if error is not None and (own := report_of(error)).snooze:
+        return own
+    return Report("the worker was shut down", classes=(_SHUTDOWN_CLASS,), retry_after_ms=1, snooze=True)
 
 
 class FailureReporter:

@@ -42,6 +42,8 @@ class Handler:
     mode: Mode
     # A new handler process runs these hooks before it imports the function.
     process_hooks: tuple[Hook, ...] = ()
+    # Whether the output of a successful attempt is stored too.
+    keep_success_output: bool = False
 
 
 class HandlerRegistry:
@@ -85,6 +87,14 @@ class HandlerRegistry:
         """Whether there is at least one handler and no fallback, and every handler runs in a process."""
         return bool(self.hello_names) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
 
+    @property
+    def any_in_process(self) -> bool:
+        return any(handler.mode is Mode.PROCESS for handler in self._handlers.values())
+
+    @property
+    def any_keeps_success_output(self) -> bool:
+        return any(handler.keep_success_output for handler in self._handlers.values())
+
     def check_name(self, name: str) -> None:
         """Raises InvalidField if the name is invalid or already registered."""
         if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -93,17 +103,26 @@ class HandlerRegistry:
         if name in self._handlers:
             raise InvalidField(f"there is a handler {name!r} already", field="name")
 
-    def add(self, name: str, function: Callable[..., Any], *, process: bool, inline: bool) -> None:
+    def add(
+        self, name: str, function: Callable[..., Any], *, process: bool, inline: bool, keep_success_output: bool = False
+    ) -> None:
         """Registers a handler. Raises InvalidField for a bad name, or a function that cannot run in the chosen mode."""
         self.check_name(name)
         mode = _mode(function, process=process, inline=inline)
-        self._handlers[name] = Handler(name, with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
+        self._handlers[name] = Handler(
+            name,
+            with_two_arguments(function, is_async=mode is Mode.ASYNC),
+            mode,
+            keep_success_output=keep_success_output,
+        )
 
-    def add_task(self, body: Body, *, process: bool, inline: bool) -> None:
+    def add_task(self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False) -> None:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
         mode = _mode(body.function, process=process, inline=inline)
-        self._handlers[body.name] = Handler(body.name, body.arun if mode is Mode.ASYNC else body.run, mode)
+        self._handlers[body.name] = Handler(
+            body.name, body.arun if mode is Mode.ASYNC else body.run, mode, keep_success_output=keep_success_output
+        )
 
     def add_middleware(self, middleware: Middleware) -> None:
         """Adds middleware as the innermost layer around every handler. Raises InvalidField if it has the wrong form."""
@@ -120,7 +139,7 @@ class HandlerRegistry:
 
     def check_for_processes(self) -> None:
         """Raises InvalidField for middleware or a hook that a handler's process could not import."""
-        if any(handler.mode is Mode.PROCESS for handler in self._handlers.values()):
+        if self.any_in_process:
             try:
                 pickle.dumps((wrap_in_middleware(print, self._middleware, is_async=False), self._process_hooks))
             except (pickle.PicklingError, AttributeError, TypeError) as error:

@@ -83,6 +83,9 @@ class LeasedBlock(Block):
         # Stays empty until one of these successes has a result.
         self.done_results: list[bytes] = []
 
+    def handler(self, index: int) -> Handler:
+        return self.handlers[self.kind_indexes[index] if self.kind_indexes else 0]
+
     def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]

@@ -26,6 +26,7 @@ from raftsched.client.worker.credit import CreditPolicy, bulk_grant_size, distri
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.pool_listener import Running
+from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
@@ -77,6 +78,8 @@ class Link:
         concurrency: int,
         processes: int,
         prefetch_limit: int,
+        recycling: Recycling,
+        stuck_after_s: float,
         credentials: grpc.ChannelCredentials | None,
         token: str | None = None,
     ) -> None:
@@ -92,12 +95,19 @@ class Link:
         self.counts = ResultCounts()
         # Resolves to the first fatal error. `Worker.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
-        self.pool = RunnerPool(concurrency=concurrency, processes=processes, listener=self)
+        self.pool = RunnerPool(
+            concurrency=concurrency,
+            processes=processes,
+            listener=self,
+            recycling=recycling,
+            stuck_after_s=stuck_after_s,
+        )
         self._name = name
-        self._queues = tuple(queues)
+        # The worker replaces this tuple, from any thread, when a task that is defined late adds a queue.
+        self.queues = tuple(queues)
         self._handlers = handlers
-        # The number of registered handlers when `_announce_new_handlers` last ran, and when that number last changed.
-        self._handler_count = len(handlers)
+        # The number of handlers and the queues when `_announce_new_handlers` last ran, and when either last changed.
+        self._announced = (len(handlers), self.queues)
         self._handlers_changed_s = 0.0
         # The effective concurrency. If every handler needs a process, the process limit bounds it too.
         self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
@@ -152,6 +162,7 @@ class Link:
         self._draining = True
         self._withdraw_credit()
         self._release_unstarted()
+        self.pool.announce_drain()
         if self.session is not None and self.pool.running:
             # An early heartbeat shows operators immediately that this worker is draining.
             self._send_heartbeat(self.session)
@@ -167,11 +178,12 @@ class Link:
             logger.warning(
                 "%d handlers did not finish within the grace period: they run again elsewhere", len(unfinished)
             )
-            # The Goodbye message, which ends the session, lets other workers lease the unfinished executions. Wait for
-            # the stopped handlers before sending it, so that the next attempts do not overlap with their cleanup.
+            # The pool releases each lease when its handler has ended, so that the next attempt does not overlap with
+            # the cleanup. Closing the pool releases the rest. Heartbeats keep the leases until then.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_CLEANUP_TIMEOUT_S):
                     await self.pool.wait_idle()
+            await self.pool.close()
         if self.session is not None:
             await self._say_goodbye(self.session)
 
@@ -200,7 +212,7 @@ class Link:
         return worker_pb2.Hello(
             worker=self._name,
             session=self.session.id if self.session else 0,
-            queues=self._queues,
+            queues=self.queues,
             handlers=self._handlers.hello_names,
             cluster_id=self._cluster_id,
             sends_receipts=True,
@@ -394,12 +406,12 @@ class Link:
             self.session.release_unstarted()
 
     def _announce_new_handlers(self) -> None:
-        """Reconnects all streams if handlers were registered since the last call.
+        """Reconnects all streams if handlers or queues were added since the last call.
 
         A node learns a worker's handlers only from the Hello at the start of a stream.
         """
-        if self._handler_count != len(self._handlers):
-            self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
+        if self._announced != (current := (len(self._handlers), self.queues)):
+            self._announced, self._handlers_changed_s = current, time.monotonic()
             # Withdraw the credit before closing the streams, because a lease that is sent on a closing stream would
             # never arrive.
             self._withdraw_credit()

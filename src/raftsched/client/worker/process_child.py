@@ -13,12 +13,13 @@ import signal
 import threading
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
 from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
+from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.messages.results import encode_result
@@ -27,6 +28,7 @@ from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
 from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
+from raftsched.client.worker.recycling import resident_bytes
 from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.client.worker.stacks import Raised, chain_of
 from raftsched.v1 import worker_pb2
@@ -98,6 +100,8 @@ class Outcome:
     chain: tuple[Raised, ...] = ()
     # After a failure: the user, tags and other data that the attempt gave to Sentry.
     sentry_data: dict[str, Any] = field(default_factory=dict)
+    # The process's resident memory after the attempt; None if it was not measured.
+    memory_bytes: int | None = None
 
 
 class _Pipe:
@@ -184,14 +188,18 @@ class _PipedNotes(Notes):
         self._pipe.send(Noted(self._author, progress))
 
 
-def serve(connection: Connection) -> None:
-    """Runs one execution after another until the worker closes the pipe."""
+def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool) -> None:
+    """Runs one execution after another until the worker closes `connection`.
+
+    `drain_pipe` becomes readable when the worker begins to drain.
+    """
     # A process group lets the worker kill the handler together with its subprocesses.
     os.setsid()
     # multiprocessing forbids a daemon process to start children, and a handler may want a process pool.
     multiprocessing.current_process().daemon = False
     ignore_stop_signals()
-    threading.Thread(target=_end_with_parent, daemon=True).start()
+    draining = Draining()
+    threading.Thread(target=_watch_parent, args=(drain_pipe, draining), daemon=True).start()
     use_line_buffering()
     pipe = _Pipe(connection)
     forwarder = Forwarder(pipe.send)
@@ -213,12 +221,13 @@ def serve(connection: Connection) -> None:
         if isinstance(message, Run):
             forwarder.apply_settings(message.loggers)
             pipe.begin()
-            pipe.end(_outcome(message, pipe))
+            outcome = _outcome(message, pipe, draining)
+            pipe.end(replace(outcome, memory_bytes=resident_bytes()) if measures_memory else outcome)
 
 
-def _outcome(run: Run, pipe: _Pipe) -> Outcome:
+def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     block = Block(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
-    block.calls = pipe
+    block.calls, block.draining = pipe, draining
     context = Context(block, 0, run.started_ms)
     context.notes = _PipedNotes(pipe, author_of(context))
     copy_prints()
@@ -260,8 +269,11 @@ def _end_fork(error: BaseException | None) -> NoReturn:
     os._exit(1)
 
 
-def _end_with_parent() -> None:
+def _watch_parent(drain_pipe: Connection, draining: Draining) -> None:
+    """Sets `draining` when the worker drains, and kills this process group when the worker has exited."""
     parent = multiprocessing.parent_process()
     if parent is not None:
+        multiprocessing.connection.wait([parent.sentinel, drain_pipe])
+        draining.set()
         multiprocessing.connection.wait([parent.sentinel])
         os.killpg(0, signal.SIGKILL)

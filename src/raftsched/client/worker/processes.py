@@ -11,6 +11,7 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from functools import cached_property
 from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
@@ -25,12 +26,15 @@ from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
 from raftsched.client.worker.process_child import CallRequest, CallResponse, Noted, Outcome, Prepare, Run, serve
 from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
+from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
 
 # How often a busy process is polled, in case neither its pipe nor `Process.sentinel` signals its exit.
 _CHECK_INTERVAL_S = 0.5
+# A recycled process gets this long to finish its threads and run its `atexit` functions.
+_EXIT_TIMEOUT_S = 2.0
 # Forking is unsafe here, because the child would inherit locks held by gRPC's threads.
 _spawn = multiprocessing.get_context("spawn")
 
@@ -53,17 +57,30 @@ class HandlerProcesses:
     One thread of `threads` waits on each busy process. Only the event loop changes `_idle` and `_busy`; `kill` may also
     be called from the `LoopWatch` thread.
 
-    Invariant: a process is either idle or busy, and at most `limit` are busy. The caller must check `has_capacity`
+    Invariant: a process is idle, busy or exiting, and at most `limit` are busy. The caller must check `has_capacity`
     before it calls `run`.
     """
 
-    def __init__(self, limit: int, threads: DaemonThreads) -> None:
+    def __init__(self, limit: int, threads: DaemonThreads, recycling: Recycling | None = None) -> None:
+        self._recycling = recycling or Recycling()
         self._threads = threads
         self._limit = limit
         # Processes without an attempt. Some may have died, and are discarded when they are next picked.
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
+        # Recycled processes that have not exited yet. Each has a thread that waits for it, and then removes it.
+        self._exiting: set[_Child] = set()
+
+    @cached_property
+    def _drain_pipe(self) -> tuple[Connection, Connection]:
+        """The reading and writing ends of a pipe that all processes watch. None reads it, so one write reaches all."""
+        return _spawn.Pipe(duplex=False)
+
+    def announce_drain(self) -> None:
+        """Sets `Context.draining` in every busy process, including those that are still starting."""
+        if self._busy:
+            self._drain_pipe[1].send_bytes(b"")
 
     @property
     def has_capacity(self) -> bool:
@@ -72,22 +89,32 @@ class HandlerProcesses:
 
     async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
         """Runs the handler, and returns its encoded result. Raises TracedFailure or HandlerProcessEnded."""
-        child = self._idle_child() or _Child()
+        child = self._idle_child() or _Child(
+            self._drain_pipe[0], measures_memory=bool(self._recycling.max_memory_bytes)
+        )
         self._busy[context] = child
-        usable = False
         try:
             outcome = await self._threads.run(child.call, function, context, hooks)
-            usable = True
+        except BaseException:
+            child.kill()
+            raise
         finally:
             del self._busy[context]
-            if usable:
-                self._idle.append(child)
-            else:
-                child.kill()
+        child.jobs += 1
+        if self._recycling.is_due(context.handler, child.jobs, outcome.memory_bytes):
+            # The outcome does not wait for the exit, which would count towards the attempt's run timeout.
+            self._exiting.add(child)
+            threading.Thread(target=self._recycle, args=(child,), name="raftsched-recycle", daemon=True).start()
+        else:
+            self._idle.append(child)
         if outcome.report is not None:
             sentry.import_data(context, outcome.sentry_data)
             raise TracedFailure(outcome.report, outcome.chain)
         return outcome.result
+
+    def _recycle(self, child: "_Child") -> None:
+        child.shut_down()
+        self._exiting.discard(child)
 
     def _idle_child(self) -> "_Child | None":
         while self._idle:
@@ -104,7 +131,7 @@ class HandlerProcesses:
 
     def close(self) -> None:
         """Kills all processes."""
-        for child in (*self._idle, *self._busy.values()):
+        for child in (*self._idle, *self._busy.values(), *self._exiting.copy()):
             child.kill()
         self._idle.clear()
 
@@ -117,7 +144,10 @@ class _Child:
     Invariant: `_killed` is never cleared. A process that starts after `kill` is killed immediately.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, drain_pipe: Connection, *, measures_memory: bool) -> None:
+        # The number of attempts that have ended in this process. The pool counts them.
+        self.jobs = 0
+        self._serve_arguments = (drain_pipe, measures_memory)
         self._lock = threading.Lock()
         self._killed = False
         # The process and the worker's end of its pipe; None until the first `call`, which sets both under `_lock`.
@@ -181,12 +211,22 @@ class _Child:
             if self._process is not None and self._process.is_alive():
                 _kill_group(self._process)
 
+    def shut_down(self) -> None:
+        """Asks an idle process to exit, waits for that, and kills whatever remains of it and its subprocesses."""
+        if self._process is not None and self._connection is not None:
+            self._connection.close()
+            multiprocessing.connection.wait([self._process.sentinel], _EXIT_TIMEOUT_S)
+            _kill_group(self._process)
+            self._process.join()
+
     def _start(self) -> Connection:
         with self._lock:
             if self._connection is None:
                 parent_end, child_end = _spawn.Pipe()
                 # The process is a daemon, so that a worker that exits without closing the pool does not wait for it.
-                process = _spawn.Process(target=serve, args=(child_end,), name="raftsched-handler", daemon=True)
+                process = _spawn.Process(
+                    target=serve, args=(child_end, *self._serve_arguments), name="raftsched-handler", daemon=True
+                )
                 # multiprocessing flushes standard output and error too, but fails to start the process if one of them
                 # is a broken pipe. `flush_output` replaces such a pipe.
                 flush_output()

@@ -20,18 +20,20 @@ from functools import partial
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
+from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry
-from raftsched.client.worker.failures import FailureReporter, timeout_report
+from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import LeasedBlock, Released
 from raftsched.client.worker.logs import current_execution
 from raftsched.client.worker.pool_listener import PoolListener
 from raftsched.client.worker.processes import HandlerProcesses
+from raftsched.client.worker.recycling import Recycling
 from raftsched.client.worker.stacks import awaiting_frames
 from raftsched.client.worker.threads import Call, DaemonThreads
-from raftsched.client.worker.watchdog import HandlerWatchdog, Runner
+from raftsched.client.worker.watchdog import DEFAULT_STUCK_AFTER_S, HandlerWatchdog, Runner
 
 logger = logging.getLogger(__name__)
 
@@ -75,7 +77,15 @@ class RunnerPool:
     Invariant: `_accepted - finished` is the number of executions that are waiting or running.
     """
 
-    def __init__(self, *, concurrency: int, processes: int, listener: PoolListener) -> None:
+    def __init__(
+        self,
+        *,
+        concurrency: int,
+        processes: int,
+        listener: PoolListener,
+        recycling: Recycling | None = None,
+        stuck_after_s: float = DEFAULT_STUCK_AFTER_S,
+    ) -> None:
         # The total of executions added to the pool, minus those that were dropped before they started.
         self._accepted = 0
         # The total of executions whose handlers have ended, with any outcome.
@@ -84,11 +94,18 @@ class RunnerPool:
         self._listener = listener
         # Set by `close`, and never cleared. A handler that is cancelled afterwards is not reported as failed.
         self._closing = False
+        # Whether `close` has run to its end.
+        self._closed = False
+        # Every handler's `Context.draining`.
+        self._draining = Draining()
+        # The runners whose handlers were stopped for SHUTDOWN and still hold their leases. `_release` removes a runner
+        # when its handler ends, or when `close` gives up on it, so each lease is released once.
+        self._unreleased: set[Runner] = set()
         self._failures = FailureReporter()
         # Whether Sentry was active when the latest block arrived. It is not checked for each execution, to save time.
         self._has_sentry = False
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
-        self._processes = HandlerProcesses(processes, self._threads)
+        self._processes = HandlerProcesses(processes, self._threads, recycling)
         # The blocks that still have executions for a runner to take (`next < count`), oldest first.
         self._waiting: deque[LeasedBlock] = deque()
         # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
@@ -110,7 +127,9 @@ class RunnerPool:
         self._burst = 1
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
-        self._watchdog = HandlerWatchdog(self._runners, concurrency, listener, self._time_out, self.now_s)
+        self._watchdog = HandlerWatchdog(
+            self._runners, concurrency, listener, self._time_out, self.now_s, stuck_after_s
+        )
         # The `contextvars` context as it was when the pool was created. Each runner and each call in a thread starts
         # from a copy of it.
         self._context = contextvars.copy_context()
@@ -156,6 +175,7 @@ class RunnerPool:
         """Queues the block's executions, which start as slots become free."""
         self._accepted += block.count - len(block.dropped)
         self._has_sentry = sentry.is_active()
+        block.draining = self._draining
         self._waiting.append(block)
         if not self._spawn_soon:
             self._spawn()
@@ -201,6 +221,11 @@ class RunnerPool:
             if runner.current is not None and runner.block is block and runner.index == index:
                 return self._stop(runner, runner.current, reason)
         return False
+
+    def announce_drain(self) -> None:
+        """Sets `Context.draining` for the running handlers. No handler may start afterwards."""
+        self._draining.set()
+        self._processes.announce_drain()
 
     def stop_all(self, reason: StopReason) -> Released:
         """Stops every running handler. Returns the executions stopped by this call or by `stop_off_loop_handlers`."""
@@ -253,7 +278,12 @@ class RunnerPool:
         await self._idle.wait()
 
     async def close(self) -> None:
-        """Cancels the runners and kills the processes. Threads that ignore `Context.cancelled` are abandoned."""
+        """Cancels the runners and kills the processes. Threads that ignore `Context.cancelled` are abandoned.
+
+        The leases of handlers that were stopped for SHUTDOWN are released. Safe to repeat.
+        """
+        if self._closed:
+            return
         self._closing = True
         self._watchdog.close()
         self._awaiting_process.clear()
@@ -268,8 +298,12 @@ class RunnerPool:
             _, late = await asyncio.wait(tasks, timeout=_CLOSE_TIMEOUT_S)
             for task in late:
                 task.cancel()
+        for runner in tuple(self._unreleased):
+            if runner.current is not None:
+                self._release(runner, runner.current, None)
         self._threads.close()
         self._failures.close()
+        self._closed = True
 
     def _stop(self, runner: Runner, context: Context, reason: StopReason) -> bool:
         """Stops a running handler, and returns False if it was already stopped.
@@ -288,8 +322,11 @@ class RunnerPool:
             stack_frames = [] if runner.mode is PROCESS else stack_frames
         runner.stopped_s = self.now_s()
         context.mark_stopped(reason)
-        # Send output and progress now, because a handler in a thread may never return.
-        _send_notes(runner, context)
+        # Send output and progress now, because a handler in a thread may never return. At a shutdown the output waits
+        # for the release, which could otherwise overtake it on another stream.
+        _send_notes(runner, context, with_output=reason is not StopReason.SHUTDOWN)
+        if reason is StopReason.SHUTDOWN:
+            self._unreleased.add(runner)
         if runner.mode is Mode.ASYNC and runner.task is not None:
             runner.task.cancel()
         elif runner.mode is PROCESS:
@@ -411,10 +448,13 @@ class RunnerPool:
             if context.stop_reason is None or context.stop_reason is StopReason.CANCELLED:
                 if error is None:
                     if (notes := context.notes) is not None:
-                        block.send_note(index, notes.take_final(with_output=notes.keeps_output_on_success))
+                        with_output = notes.keeps_output_on_success or block.handler(index).keep_success_output
+                        block.send_note(index, notes.take_final(with_output=with_output))
                     block.ack_buffer.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
                     self._failed(runner, context, error, ended_ms)
+            elif runner in self._unreleased:
+                self._release(runner, context, error)
             else:
                 _send_notes(runner, context)
             if error is not None:
@@ -507,6 +547,13 @@ class RunnerPool:
         # raise.
         block.ack_buffer.failed(block, block.ids[index], context.started_ms, ended_ms, report)
         self._failures.add(block, context, error, report)
+
+    def _release(self, runner: Runner, context: Context, error: BaseException | None) -> None:
+        """Snoozes an execution that was stopped for SHUTDOWN, which counts as neither a failure nor a lost lease."""
+        self._unreleased.remove(runner)
+        _send_notes(runner, context, precedes_failure=True)
+        block = runner.block
+        block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), shutdown_report(error))
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import random
+import re
 import time
 from collections import deque
 from typing import TYPE_CHECKING, Protocol
@@ -125,8 +126,8 @@ class NodeStream:
         # connection.
         self._was_welcomed = False
         self._welcomed_s = 0.0
-        # Whether the current outage has been logged as a warning.
-        self._outage_logged = False
+        # The cause of the current outage that was last logged as a warning; empty if there is none.
+        self._logged_cause = ""
         # The longest wait before the next reconnect. It doubles with each reconnect, up to `_MAX_BACKOFF_S`.
         self._backoff_s = _FIRST_BACKOFF_S
 
@@ -246,9 +247,11 @@ class NodeStream:
             logger.info("aborted the stream to %s", self.address, extra=fields)
 
     def _log_outage(self, message: str, *arguments: object, extra: dict[str, object]) -> None:
-        """Logs the first failure of an outage as a warning, and the failed retries at DEBUG level."""
-        logger.log(logging.DEBUG if self._outage_logged else logging.WARNING, message, *arguments, extra=extra)
-        self._outage_logged = True
+        """Logs a failure as a warning if its cause differs from the last one, and otherwise at DEBUG level."""
+        # Numbers, such as times and ports, may differ between failures that have the same cause.
+        cause = re.sub(r"\d+", "", message % arguments)
+        logger.log(logging.DEBUG if cause == self._logged_cause else logging.WARNING, message, *arguments, extra=extra)
+        self._logged_cause = cause
 
     async def _serve(self, channel: grpc.aio.Channel, token: Metadata) -> None:
         self._was_welcomed = False
@@ -303,7 +306,7 @@ class NodeStream:
         self._half_closed = False
         self._ended.clear()
         self._welcomed_s = time.monotonic()
-        self._outage_logged = False
+        self._logged_cause = ""
         self.node = response.welcome.node
         self.credit = StreamCredit()
         self.note_response()

@@ -19,10 +19,10 @@ _CHECK_INTERVAL_S = 0.05
 # The maximum number of executions reported as started per check. Each may need its own message, and nodes rate-limit
 # messages.
 _MAX_STARTED_PER_CHECK = 100
-# A handler that is still running this long after it was stopped is logged as stuck.
-_STUCK_AFTER_S = 60.0
-# If every slot holds a handler that was stopped this long ago, the worker exits, so that it can be restarted.
-_EXIT_AFTER_S = 600.0
+# By default, a handler that is still running this long after it was stopped is logged as stuck.
+DEFAULT_STUCK_AFTER_S = 60.0
+# If every slot holds a handler that was stopped this many times as long ago, the worker exits, to be restarted.
+_EXIT_FACTOR = 10
 
 
 class Runner:
@@ -67,7 +67,9 @@ class HandlerWatchdog:
         listener: PoolListener,
         time_out: Callable[[Runner, Context, int], None],
         now_s: Callable[[], float],
+        stuck_after_s: float,
     ) -> None:
+        self._stuck_after_s = stuck_after_s
         self._runners = runners
         self._concurrency = concurrency
         self._listener = listener
@@ -99,7 +101,7 @@ class HandlerWatchdog:
             if context is None:
                 continue
             if context.stop_reason not in (None, StopReason.CANCELLED):
-                if now_s - runner.stopped_s >= _STUCK_AFTER_S:
+                if now_s - runner.stopped_s >= self._stuck_after_s:
                     stuck.append(runner)
                 continue
             if context.notes is not None and not runner.block.ack_buffer.is_backed_up:
@@ -128,5 +130,6 @@ class HandlerWatchdog:
                 self._concurrency,
                 names,
             )
-        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= _EXIT_AFTER_S for runner in stuck):
+        exit_after_s = _EXIT_FACTOR * self._stuck_after_s
+        if len(stuck) >= self._concurrency and all(now_s - runner.stopped_s >= exit_after_s for runner in stuck):
             self._listener.all_stuck(names)

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from raftsched.cli.parsing import values
 from raftsched.cli.parsing.times import parse_moment_ms
+from raftsched.client.sizes import parse_size
 from raftsched.model.durations import format_duration, parse_duration_ms
 
 NOW_MS = 1_900_000_000_000
@@ -71,11 +72,11 @@ def test_a_duration_fits_into_those_of_python() -> None:
 
 
 def test_a_size_is_a_number_with_a_unit() -> None:
-    assert [values.parse_size(text) for text in ("0MiB", "512 MiB", "2GiB")] == [0, 512 << 20, 2 << 30]
-    assert [values.parse_size(text) for text in ("1GB", "1.5 gib", "2Gi")] == [10**9, 3 << 29, 2 << 30]
+    assert [parse_size(text) for text in ("0MiB", "512 MiB", "2GiB")] == [0, 512 << 20, 2 << 30]
+    assert [parse_size(text) for text in ("1GB", "1.5 gib", "2Gi")] == [10**9, 3 << 29, 2 << 30]
     for text in ("", "5", "5M", "-1GiB", "1,500MB", "5%"):
         with pytest.raises(ValueError, match="is not a size"):
-            values.parse_size(text)
+            parse_size(text)
 
 
 def test_a_number_without_a_unit_gets_a_suggestion() -> None:

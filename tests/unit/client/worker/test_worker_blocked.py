@@ -7,7 +7,6 @@ import threading
 import pytest
 
 from raftsched.client import Context, HandlersStuck, StopReason, Worker
-from raftsched.client.worker import watchdog
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 from tests.waiting import DEADLINE_S
 
@@ -59,13 +58,11 @@ async def test_a_blocked_event_loop_stops_thread_handlers_in_time_and_fails_the_
 
 
 async def test_a_worker_whose_slots_all_hold_stuck_handlers_logs_that_and_exits(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr(watchdog, "_STUCK_AFTER_S", 0.1)
-    monkeypatch.setattr(watchdog, "_EXIT_AFTER_S", 0.2)
     may_end = threading.Event()
     async with ScriptedCluster() as cluster:
-        worker = Worker(cluster.addresses, concurrency=2)
+        worker = Worker(cluster.addresses, concurrency=2, stuck_after=0.02)
 
         @worker.handler("no-timeout")
         def no_timeout(_context: Context, _payload: bytes) -> None:

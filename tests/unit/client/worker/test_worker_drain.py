@@ -85,8 +85,9 @@ async def test_handlers_that_take_longer_than_the_grace_are_stopped_and_run_agai
             (entry,) = cluster.add("endless")
             await cluster.until(lambda: contexts)
         assert contexts[0].stop_reason is StopReason.SHUTDOWN
-        assert entry.state == "PENDING"
-        assert not cluster.all_messages("fail")
+        ((release,),) = (fail.failures for fail in cluster.all_messages("fail"))
+        assert release.execution_id == entry.id
+        assert (release.snooze, release.retry_after_ms, release.error_class) == (True, 1, "raftsched.Shutdown")
 
 
 async def test_a_handler_that_is_stopped_may_clean_up_before_its_execution_runs_elsewhere(
@@ -110,7 +111,7 @@ async def test_a_handler_that_is_stopped_may_clean_up_before_its_execution_runs_
         async with serving(worker):
             (entry,) = cluster.add("endless")
             await began.wait()
-        assert (states, entry.state) == (["LEASED"], "PENDING")
+        assert (states, entry.errors) == (["LEASED"], ["the worker was shut down"])
 
 
 async def test_a_second_request_to_stop_does_not_wait_for_handlers() -> None:

@@ -95,7 +95,9 @@ async def test_a_process_is_killed_when_its_lease_is_lost_and_none_outlives_the_
             await cluster.until(lambda: not exists(pids[0]))
             assert exists(pids[1])
         await cluster.until(lambda: not exists(pids[1]))
-        assert not cluster.all_messages("fail")
+        assert [one.error_class for fail in cluster.all_messages("fail") for one in fail.failures] == [
+            "raftsched.Shutdown"
+        ]
 
 
 async def test_a_command_that_a_process_runs_ends_with_it(tmp_path: Path) -> None:

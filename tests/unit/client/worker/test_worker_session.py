@@ -180,7 +180,8 @@ async def test_handlers_stop_before_an_unrenewed_session_can_expire_and_their_re
             assert contexts[1].execution_id == entry.id
             assert contexts[1].token > contexts[0].token
         assert not cluster.all_messages("ack")
-        assert entry.errors == []
+        # Only the second run is reported, when the worker stops.
+        assert entry.errors == ["the worker was shut down"]
 
 
 async def test_results_that_were_ready_before_a_session_lapsed_are_still_reported(clock: WorkerClock) -> None:

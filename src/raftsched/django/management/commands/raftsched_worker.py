@@ -17,6 +17,7 @@ from raftsched.django.application import app
 from raftsched.django.outbox import relay
 from raftsched.django.settings import settings
 from raftsched.django.stranded_rows import watching_for_stranded_rows
+from raftsched.process_one import exit_at_sigterm
 
 # These options of `raftsched worker` configure shell and HTTP handlers, which do not apply to a Django project.
 _UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}
@@ -29,6 +30,11 @@ _OPTIONS = {
 
 class Command(BaseCommand):
     help = "Run the project's tasks, until SIGTERM or Ctrl-C."
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        # Django's system checks, which import much of the project, run before `handle`.
+        exit_at_sigterm()
+        super().run_from_argv(argv)
 
     def add_arguments(self, parser: CommandParser) -> None:
         for name, option in _OPTIONS.items():

@@ -1,0 +1,55 @@
+"""An application with long jobs and leaking handlers, for test_lifecycle.py."""
+
+import asyncio
+import os
+import threading
+
+from raftsched.client import Context, Snooze, Worker, current_context
+
+app = Worker(processes=1)
+leaked: list[bytes] = []
+
+
+def snooze_at_drain(context: Context) -> None:
+    context.progress("waiting")
+    context.progress(context.draining.wait())
+    raise Snooze(0)
+
+
+app.handler("thread")(snooze_at_drain)
+app.handler("process", process=True)(snooze_at_drain)
+
+
+@app.task(name="async")
+async def async_task() -> None:
+    context = current_context()
+    context.progress("waiting")
+    context.progress(await context.draining.wait_async())
+    raise Snooze(0)
+
+
+@app.handler("endless.async")
+async def endless_async(context: Context) -> None:
+    print("begun")
+    context.progress("waiting")
+    try:
+        await asyncio.Event().wait()
+    finally:
+        context.progress("cleaned up")
+
+
+def endless(context: Context) -> None:
+    print("begun")
+    context.progress("waiting")
+    threading.Event().wait()
+
+
+app.handler("endless.thread")(endless)
+app.handler("endless.process", process=True)(endless)
+
+
+@app.handler("leak", process=True, keep_success_output=True)
+def leak(context: Context) -> int:
+    print("leaking")
+    leaked.append(b"x" * (context.json() << 20))
+    return os.getpid()
