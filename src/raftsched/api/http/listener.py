@@ -61,8 +61,11 @@ def _bind_default(config: NodeConfig) -> socket.socket:
 
 
 def _bind(host: str, port: int) -> socket.socket:
+    if host in ("*", "::"):
+        # As on the peer port, both mean every address of every family that the kernel has.
+        host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        return socket.create_server(("" if host == "*" else host, port), family=family, dualstack_ipv6=host == "::")
+        return socket.create_server((host, port), family=family, dualstack_ipv6=host == "::")
     except (OSError, ValueError) as error:
         raise OSError(f"cannot listen for HTTP on {host}:{port}: {error}") from error

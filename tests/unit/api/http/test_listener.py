@@ -36,3 +36,13 @@ def test_only_the_default_port_falls_back_to_a_free_port() -> None:
 def test_the_port_can_be_off_or_behind_a_proxy() -> None:
     assert url_of(7100, listen="off") is None
     assert url_of(7100, listen="127.0.0.1:0", url="https://jobs.example") == "https://jobs.example"
+
+
+@pytest.mark.parametrize("has_ipv6", sorted({False, socket.has_dualstack_ipv6()}))
+def test_a_wildcard_covers_the_kernels_families(monkeypatch: pytest.MonkeyPatch, has_ipv6: bool) -> None:
+    monkeypatch.setattr(socket, "has_ipv6", has_ipv6)
+    http = HttpSettings(listen="[::]:0", insecure=True)
+    listener = open_listener(NodeConfig(1, Path(), "127.0.0.1:7100", {1: "127.0.0.1:7100"}, http=http))
+    assert listener is not None
+    with listener.socket, socket.create_connection(("127.0.0.1", listener.socket.getsockname()[1])):
+        assert listener.socket.family == (socket.AF_INET6 if has_ipv6 else socket.AF_INET)
