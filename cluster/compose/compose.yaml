@@ -4,6 +4,8 @@ name: raftsched
 x-container: &container
   image: localhost/raftsched:0.4.0
   pull_policy: never
+  # An init process forwards signals, and reaps the orphans of handlers.
+  init: true
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -30,7 +32,7 @@ x-settings: &settings
   RAFTSCHED_CLUSTER_SECRET_FILE: /etc/raftsched/node/cluster.secret
   RAFTSCHED_AUTH_ADMIN_TOKEN_FILE: /etc/raftsched/node/admin.token
   RAFTSCHED_AUTH_ENFORCE: "true"
-  RAFTSCHED_HTTP_LISTEN: 0.0.0.0:8100
+  RAFTSCHED_HTTP_LISTEN: "[::]:8100"
   # HTTP without TLS is acceptable here, because the ports are published only on the host's loopback address.
   RAFTSCHED_HTTP_INSECURE: "true"
 
@@ -77,6 +79,29 @@ services:
       node-1: {condition: service_healthy}
     volumes: ["node-secrets:/etc/raftsched/node:ro", "worker-secrets:/etc/raftsched/worker:ro"]
 
+  # Creates a short-lived editor token, so that the application's code never sees the admin token.
+  schedules-token:
+    <<: *container
+    profiles: [worker]
+    entrypoint: [sh, -ec, 'umask 077; raftsched token create "$$@" > /etc/raftsched/worker/editor.token', sh]
+    command: [compose-schedules, --role=editor, --queue=*, --expires-in=30m, --replace]
+    environment: *admin
+    depends_on:
+      node-1: {condition: service_healthy}
+    volumes: ["node-secrets:/etc/raftsched/node:ro", "schedules-secrets:/etc/raftsched/worker"]
+
+  # Registers the schedules of the application's tasks, which the worker's role does not allow.
+  schedules:
+    <<: *container
+    profiles: [worker]
+    entrypoint: [sh, -ec, 'case $$1 in --shell|--http*) ;; *) raftsched worker "$$1" --register-schedules ;; esac', sh]
+    command: ["${APPLICATION:-app:app}"]
+    environment: {<<: *admin, RAFTSCHED_TOKEN_FILE: /etc/raftsched/worker/editor.token}
+    depends_on:
+      schedules-token: {condition: service_completed_successfully}
+    tmpfs: [/tmp]
+    volumes: ["${APPLICATION_FOLDER:-.}:/app:ro", "schedules-secrets:/etc/raftsched/worker:ro"]
+
   worker:
     <<: *container
     profiles: [worker]
@@ -88,6 +113,7 @@ services:
       RAFTSCHED_TOKEN_FILE: /etc/raftsched/worker/worker.token
     depends_on:
       worker-token: {condition: service_completed_successfully}
+      schedules: {condition: service_completed_successfully}
     tmpfs: [/tmp]
     volumes: ["${APPLICATION_FOLDER:-.}:/app:ro", "worker-secrets:/etc/raftsched/worker:ro"]
 
@@ -96,4 +122,5 @@ volumes:
   data-2:
   data-3:
   node-secrets:
+  schedules-secrets:
   worker-secrets:

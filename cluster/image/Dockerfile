@@ -12,9 +12,10 @@ FROM python:3.11-slim-bookworm
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /nonexistent raftsched \
     && install -d -o raftsched -g raftsched -m 0700 /var/lib/raftsched /etc/raftsched/node /etc/raftsched/worker
 COPY --from=build /opt/raftsched /opt/raftsched
+# [::] accepts both IPv4 and IPv6, and only IPv4 on a kernel without IPv6.
 ENV PATH=/opt/raftsched/bin:$PATH \
     RAFTSCHED_DATA_DIR=/var/lib/raftsched/data \
-    RAFTSCHED_LISTEN=0.0.0.0:7100 \
+    RAFTSCHED_LISTEN=[::]:7100 \
     RAFTSCHED_LOG_FORMAT=json
 WORKDIR /app
 USER 10001:10001

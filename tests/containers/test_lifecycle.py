@@ -8,8 +8,6 @@ import json
 import shutil
 import ssl
 import subprocess
-import tempfile
-from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -18,22 +16,12 @@ from typing import Any
 import pytest
 
 from tests.cluster.commands import command
-from tests.cluster.namespaces import require_namespaces
-from tests.containers.runtime import Container, Runtime, build_image, entrypoint
+from tests.containers.runtime import Container, Runtime, entrypoint
 from tests.containers.tools import compose_services, instructions, output_of, rendered
 from tests.waiting import until
 
 pytestmark = [pytest.mark.soak, pytest.mark.cluster]
 
-APPLICATION = """
-from raftsched.client import Worker
-
-app = Worker()
-
-@app.task
-def double(number: int) -> int:
-    return 2 * number
-"""
 # This program sends jobs for ever, and exits at its first error.
 SENDER = """
 import itertools, app
@@ -43,24 +31,6 @@ for number in itertools.count():
 """
 DOMAIN = "jobs-raftsched-nodes.shop.svc.cluster.local"
 TIMEOUT_S = 90
-
-
-@pytest.fixture(scope="module")
-def image() -> Iterator[Path]:
-    require_namespaces()
-    # The image's user cannot enter pytest's directories.
-    with tempfile.TemporaryDirectory() as name:
-        Path(name).chmod(0o755)
-        build_image(Path(name))
-        yield Path(name)
-
-
-@pytest.fixture
-def runtime(image: Path) -> Iterator[Runtime]:
-    with closing(Runtime(image)) as opened:
-        (image / "app/app.py").write_text(APPLICATION)
-        yield opened
-        print(*(f"--- {name}\n{process.tail(15)}" for name, process in opened.running.items()), sep="\n")
 
 
 class Release:
@@ -216,6 +186,9 @@ def test_the_compose_file_runs_a_job(runtime: Runtime) -> None:
     check = runtime.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
     until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", TIMEOUT_S)
     finish(runtime, container("worker-token"))
-    runtime.start(container("worker"))
+    for name in ("schedules-token", "schedules"):
+        finish(runtime, container(name))
+    worker = runtime.start(container("worker"))
+    until(lambda: "ticked" in worker.tail(), "the scheduled task runs", TIMEOUT_S)
     runtime.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
     wait_for_work(runtime)

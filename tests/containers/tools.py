@@ -13,6 +13,8 @@ from tests.programs import require_program
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cluster/helm/raftsched"
+# The output of `helm package` at the release 0.3.0.
+RELEASED_CHART = Path(__file__).with_name("raftsched-0.3.0.tgz")
 DOCKERFILE = ROOT / "cluster/image/Dockerfile"
 
 
@@ -30,11 +32,19 @@ def tools(name: str) -> Path:
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())
 
 
-def rendered(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Renders the chart, and returns its objects by kind. The headless Service has the key "Nodes"."""
-    command = (tools("render") / "helm", "template", "jobs", CHART, "--namespace=shop", "--values=-")
-    objects = yaml.safe_load_all(output_of(*command, input=json.dumps(values)))
-    return {"Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]: one for one in objects if one}
+def rendered(values: Mapping[str, Any], chart: Path = CHART) -> dict[str, Any]:
+    """Renders the chart, and returns its objects by kind.
+
+    The headless Service has the key "Nodes", and a hook's pod has the name of its component, such as "guard".
+    """
+
+    def key(one: dict[str, Any]) -> str:
+        if one["kind"] == "Pod":
+            return one["metadata"]["labels"]["app.kubernetes.io/component"]
+        return "Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]
+
+    command = (tools("render") / "helm", "template", "jobs", chart, "--namespace=shop", "--values=-")
+    return {key(one): one for one in yaml.safe_load_all(output_of(*command, input=json.dumps(values))) if one}
 
 
 def compose_services() -> dict[str, Any]:

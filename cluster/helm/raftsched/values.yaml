@@ -13,7 +13,11 @@ clusterId: ""
 clusterDomain: cluster.local
 
 # The name of a Secret with the keys cluster.secret, admin.token and worker.token. Default: the chart generates one.
+# serviceMonitor and workers.autoscaling also need the key viewer.token.
 existingSecret: ""
+
+# Labels for all objects and pods, except the nodes' volumes.
+commonLabels: {}
 
 tls:
   # The name of a Secret with tls.crt, tls.key and ca.crt, for gRPC and HTTP. Default: both ports are unencrypted.
@@ -22,6 +26,9 @@ tls:
 nodes:
   # 3, 5 or 7. To change this in a running cluster, also run `raftsched cluster add` or `remove`.
   replicas: 3
+  # The ids of nodes whose next pod stays idle, for a repair. Listing a node does not stop its current pod.
+  hold: []
+  # To change these later, see docs/operating/kubernetes-maintenance.md.
   storage:
     size: 10Gi
     className: ""
@@ -39,10 +46,21 @@ nodes:
   tolerations: []
   # Default: the pods prefer to run on different machines.
   affinity: {}
+  # "preferred" or "required" spreads the pods evenly over zones. Default: the Kubernetes scheduler's own spreading.
+  zoneSpread: ""
+  podLabels: {}
+  priorityClassName: ""
+  # With a name and without `create`, the pods use an existing account. raftsched never calls the Kubernetes API.
+  serviceAccount: {create: false, name: "", annotations: {}, automountToken: false}
+  # Additional containers, as in a pod spec.
+  initContainers: []
+  sidecars: []
 
 workers:
-  # The arguments of `raftsched worker`, such as ["mail:app"]. If the list is empty, no workers are deployed.
+  # The arguments of `raftsched worker`, such as ["mail:app"]. Without args or a command, no workers are deployed.
   args: []
+  # A program to run instead of `raftsched worker`, such as [python, manage.py, raftsched_worker] or a Go worker.
+  command: []
   # The image with your handlers, built FROM the nodes' image. Default: the nodes' image.
   image: ""
   replicas: 2
@@ -52,7 +70,9 @@ workers:
     namespace: ""
   env: {}
   envFrom: []
-  # Keep this above the worker's --grace, which is 30s by default.
+  # The time that handlers get to finish when their pod stops. It sets a Python worker's --grace, and raises
+  # terminationGracePeriodSeconds to at least 15 s more. Default: the application's grace period, normally 30 s.
+  graceSeconds: null
   terminationGracePeriodSeconds: 45
   resources:
     requests: {cpu: 100m, memory: 128Mi}
@@ -60,3 +80,55 @@ workers:
   nodeSelector: {}
   tolerations: []
   affinity: {}
+  # These values work like those of the nodes.
+  zoneSpread: ""
+  podLabels: {}
+  priorityClassName: ""
+  serviceAccount: {create: false, name: "", annotations: {}, automountToken: false}
+  initContainers: []
+  sidecars: []
+  volumes: []
+  volumeMounts: []
+  # Registers the schedules of tasks after each install, upgrade and rollback.
+  schedules:
+    register: true
+    # Default: a Python worker's command, with --register-schedules.
+    command: []
+  # Lets KEDA set the number of pods, instead of `replicas`.
+  autoscaling:
+    enabled: false
+    # Required: the queues that the workers serve, and the number of handlers that one pod runs at once.
+    queues: []
+    target: null
+    minReplicas: 1
+    maxReplicas: 10
+
+# Refuses an upgrade or rollback that would stop a majority of the nodes, or bring back a rotated secret.
+guard:
+  enabled: true
+
+# For the pods that run one command: the guard, the backup, and those that register tokens and schedules.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
+  # An existing service account. The pod that registers schedules uses the workers' account.
+  serviceAccountName: ""
+  # Default: requests of 50m CPU and 128Mi memory.
+  resources: {}
+
+# A ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
+
+# A CronJob that writes backups to a volume.
+backup:
+  enabled: false
+  # Required: the name of a PersistentVolumeClaim.
+  existingClaim: ""
+  schedule: "17 3 * * *"
+  timeZone: Etc/UTC
+  # The number of backups to keep.
+  keep: 7

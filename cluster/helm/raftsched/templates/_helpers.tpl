@@ -1,3 +1,8 @@
+{{/*
+`helm upgrade --reuse-values` takes the defaults of the deployed chart instead of this one's. Every value that 0.3.0
+lacks may therefore be missing, and the templates repeat its default.
+*/}}
+
 {{/* The prefix of all object names. It is truncated, so that the suffixes that controllers add still fit. */}}
 {{- define "raftsched.name" -}}
 {{- ternary .Release.Name (printf "%s-raftsched" .Release.Name) (contains "raftsched" .Release.Name) | trunc 40 | trimSuffix "-" -}}
@@ -11,11 +16,51 @@
 {{- .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion -}}
 {{- end }}
 
-{{/* The labels of an object. Arguments: the root context and the component's name. */}}
-{{- define "raftsched.labels" -}}
+{{/* The labels that select a component's pods, which are immutable. Arguments: the root context and the component. */}}
+{{- define "raftsched.selector" -}}
 app.kubernetes.io/name: raftsched
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* The labels of an object. Arguments: the root context, the component, and optionally a map of more labels. */}}
+{{- define "raftsched.labels" -}}
+{{- $labels := include "raftsched.selector" (slice . 0 2) | fromYaml }}
+{{- range append (slice . 2) (first .).Values.commonLabels }}
+{{- $labels = merge $labels (. | default dict) }}
+{{- end }}
+{{- toYaml $labels }}
+{{- end }}
+
+{{/* A pod's labels and annotations. Arguments: the root context, the component, and the component's values. */}}
+{{- define "raftsched.podMetadata" -}}
+labels: {{- include "raftsched.labels" (list (first .) (index . 1) (last .).podLabels) | nindent 2 }}
+annotations: {{ (last .).podAnnotations | default dict | toJson }}
+{{- end }}
+
+{{/* The same for a hook, whose pod is kept if it fails. Arguments: the root context, the component, and the events. */}}
+{{- define "raftsched.hookMetadata" -}}
+{{- $metadata := include "raftsched.podMetadata" (list (first .) (index . 1) (first .).Values.jobs) | fromYaml }}
+{{- $_ := set $metadata.annotations "helm.sh/hook" (last .) }}
+{{- $_ = set $metadata.annotations "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $_ = set $metadata.annotations "helm.sh/hook-output-log-policy" "hook-failed" }}
+{{- toYaml $metadata }}
+{{- end }}
+
+{{/* The data of the generated Secret, as JSON. It is cached in the root context, so all templates get the same. */}}
+{{- define "raftsched.generatedSecrets" -}}
+{{- if not .generatedSecrets }}
+{{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "raftsched.name" .)).data | default dict }}
+{{- $_ := set . "generatedSecrets" dict }}
+{{- range list "cluster.secret" "admin.token" "worker.token" "viewer.token" }}
+{{- $_ = set $.generatedSecrets . (get $kept . | default (randAlphaNum 48 | b64enc)) }}
+{{- end }}
+{{- end }}
+{{- toJson .generatedSecrets }}
+{{- end }}
+
+{{- define "raftsched.nodeDomain" -}}
+{{ include "raftsched.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
 {{/* Lists all nodes. Arguments: the root context, and a printf format that gets each node's id and address. */}}
@@ -24,7 +69,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- $name := include "raftsched.name" $root }}
 {{- $all := list }}
 {{- range $id := untilStep 1 (int (add1 $root.Values.nodes.replicas)) 1 }}
-{{- $address := printf "%s-%d.%s-nodes.%s.svc.%s:7100" $name $id $name $root.Release.Namespace $root.Values.clusterDomain }}
+{{- $address := printf "%s-%d.%s:7100" $name $id (include "raftsched.nodeDomain" $root) }}
 {{- $all = append $all (printf (last $) $id $address) }}
 {{- end }}
 {{- join " " $all }}
@@ -77,9 +122,34 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{- end }}
 {{- end }}
 
-{{/* The common part of a pod spec. Arguments: the root context, and .Values.nodes or .Values.workers. */}}
+{{/* The name of a service account, or nothing. Arguments: the root context, the component, and its values. */}}
+{{- define "raftsched.serviceAccount" -}}
+{{- with (last .).serviceAccount }}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "raftsched.name" (first $) }}-{{ index $ 1 }}s{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Spreads pods over zones. Arguments: the root context, the component, and the component's values. */}}
+{{- define "raftsched.zoneSpread" -}}
+{{- with (last .).zoneSpread }}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq . "required") }}
+    labelSelector:
+      matchLabels: {{- include "raftsched.selector" (initial $) | nindent 8 }}
+{{- end }}
+{{- end }}
+
+{{/* The common part of a pod spec. Arguments: the root context, the component, and the component's values. */}}
 {{- define "raftsched.pod" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ ((last .).serviceAccount).automountToken | default false }}
+{{- with include "raftsched.serviceAccount" . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- with (last .).priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 imagePullSecrets: {{ toJson (first .).Values.image.pullSecrets }}
 nodeSelector: {{ toJson (last .).nodeSelector }}
@@ -99,4 +169,43 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The common part of the pods that run one command. They are placed like the nodes. */}}
+{{- define "raftsched.jobPod" -}}
+{{- $values := pick .Values.nodes "nodeSelector" "tolerations" "priorityClassName" }}
+{{- include "raftsched.pod" (list . "job" (set $values "serviceAccount" (dict "name" (.Values.jobs).serviceAccountName))) }}
+{{- end }}
+
+{{/* The common part of the containers that run one command with the admin token. */}}
+{{- define "raftsched.adminContainer" -}}
+image: {{ include "raftsched.image" . | quote }}
+{{ include "raftsched.container" . }}
+env: {{- include "raftsched.env" (list (include "raftsched.callerEnv" (list . "admin.token")) dict) | indent 2 }}
+resources: {{ (.Values.jobs).resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi")) | toJson }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The common part of the containers that run the application's code. */}}
+{{- define "raftsched.workerContainer" -}}
+image: {{ .Values.workers.image | default (include "raftsched.image" .) | quote }}
+{{ include "raftsched.container" . }}
+envFrom: {{ toJson .Values.workers.envFrom }}
+resources: {{ toJson .Values.workers.resources }}
+{{- end }}
+
+{{/* The options of `token create` that limit a token to the workers' queues and namespace, as list items. */}}
+{{- define "raftsched.workerScope" -}}
+{{- range .Values.workers.token.queues }}
+- {{ printf "--queue=%s" . | quote }}
+{{- end }}
+{{- with .Values.workers.token.namespace }}
+- {{ printf "--namespace=%s" . | quote }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the workers' command takes the options of `raftsched worker`, as Django's does too. */}}
+{{- define "raftsched.isPythonWorker" -}}
+{{- $words := concat (.Values.workers.command | default (list "raftsched" "worker")) (.Values.workers.args | default list) }}
+{{- regexFind `["/]raftsched(_|",")worker"` (toJson $words) }}
 {{- end }}

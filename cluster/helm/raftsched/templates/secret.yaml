@@ -1,6 +1,5 @@
 {{- if not .Values.existingSecret }}
 {{- $name := include "raftsched.name" . }}
-{{- $kept := (lookup "v1" "Secret" .Release.Namespace $name).data | default dict }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -10,8 +9,5 @@ metadata:
     # Keep the Secret after an uninstall, because the volumes remain and contain the hash of the workers' token.
     helm.sh/resource-policy: keep
 type: Opaque
-data:
-  {{- range list "cluster.secret" "admin.token" "worker.token" }}
-  {{ . }}: {{ get $kept . | default (randAlphaNum 48 | b64enc) | quote }}
-  {{- end }}
+data: {{ include "raftsched.generatedSecrets" . }}
 {{- end }}

@@ -8,10 +8,11 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
+  selector: {{- include "raftsched.selector" (list . "node") | nindent 4 }}
   ports:
     - {name: grpc, port: 7100, targetPort: grpc}
     - {name: peer, port: 17100, targetPort: peer}
+    - {name: metrics, port: 8100, targetPort: http}
 ---
 # One address that leads to any ready node.
 apiVersion: v1
@@ -20,7 +21,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
 spec:
-  selector: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
+  selector: {{- include "raftsched.selector" (list . "node") | nindent 4 }}
   ports:
     - {name: grpc, port: 7100, targetPort: grpc}
     - {name: http, port: 8100, targetPort: http}

@@ -1,0 +1,45 @@
+{{- if (.Values.workers.autoscaling).enabled }}
+{{- $name := include "raftsched.name" . }}
+{{- $scaling := .Values.workers.autoscaling }}
+{{- $query := list }}
+{{- range $scaling.queues }}
+{{- $query = append $query (printf "queues=%s" (urlquery .)) }}
+{{- else }}
+{{- fail "workers.autoscaling.queues: list the queues that the workers serve" }}
+{{- end }}
+{{- $min := dig "minReplicas" 1 $scaling | int }}
+{{- $max := dig "maxReplicas" 10 $scaling | int }}
+{{- if gt $min $max }}
+{{- fail "workers.autoscaling.minReplicas: must not exceed maxReplicas" }}
+{{- end }}
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: {{ $name }}-workers
+  labels: {{- include "raftsched.labels" (list . "worker") | nindent 4 }}
+spec:
+  secretTargetRef:
+    - {parameter: token, name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
+    {{- with .Values.tls.secretName }}
+    - {parameter: ca, name: {{ quote . }}, key: ca.crt}
+    {{- end }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: {{ $name }}-workers
+  labels: {{- include "raftsched.labels" (list . "worker") | nindent 4 }}
+spec:
+  scaleTargetRef: {name: {{ $name }}-workers}
+  minReplicaCount: {{ $min }}
+  maxReplicaCount: {{ $max }}
+  triggers:
+    - type: metrics-api
+      metricType: AverageValue
+      authenticationRef: {name: {{ $name }}-workers}
+      metadata:
+        url: {{ ternary "http" "https" (empty .Values.tls.secretName) }}://{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:8100/api/demand?{{ join "&" $query }}
+        valueLocation: demand
+        targetValue: {{ required "workers.autoscaling.target: give the number of handlers that one pod runs at once" $scaling.target | int | quote }}
+        authMode: bearer
+{{- end }}

@@ -1,0 +1,35 @@
+{{- /* Refuses what the schema cannot express. Under `helm template`, lookups find nothing and refuse nothing. */}}
+{{- $name := include "raftsched.name" . }}
+{{- $nodes := .Values.nodes }}
+{{- $workers := .Values.workers }}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- /* The API server rewrites 1024Mi as 1Gi, so an annotation keeps the size as it was given. */}}
+{{- $size := toString $nodes.storage.size }}
+{{- $stored := (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
+{{- if not (has $size (list $stored (dig "annotations" "raftsched/storage-size" $size .metadata))) }}
+{{- fail (printf "nodes.storage.size: a StatefulSet cannot change its volumes from %s to %s. Enlarge each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $stored $size $name) }}
+{{- end }}
+{{- /* Only a member can be ready. Unlike the guard, this check also applies with --dry-run=server and --no-hooks. */}}
+{{- range $id := untilStep (int (add1 $nodes.replicas)) (int (add1 .spec.replicas)) 1 }}
+{{- range (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $id)) | dig "status" "conditions" list }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- fail (printf "nodes.replicas: node %d is still a member. Run `raftsched cluster remove %d`, and wait until its pod is no longer ready" $id $id) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- range $nodes.hold }}
+{{- if gt (int .) (int $nodes.replicas) }}
+{{- fail (printf "nodes.hold: there is no node %v, since nodes.replicas is %v" . $nodes.replicas) }}
+{{- end }}
+{{- end }}
+
+{{- if and $workers.graceSeconds (regexMatch "(^| )--grace[= ]" (join " " $workers.args)) }}
+{{- fail "workers.graceSeconds: give either this value or --grace in workers.args" }}
+{{- end }}
+
+{{- if and ($workers.autoscaling).enabled (not (or $workers.args $workers.command)) }}
+{{- fail "workers.autoscaling: there are no workers to scale; set workers.args or workers.command" }}
+{{- end }}

@@ -1,0 +1,11 @@
+# Facts about the deployed revision. They are not in the nodes' pod template, so changing them restarts no node.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "raftsched.name" . }}-release
+  labels: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
+data:
+  pod-template: {{ include "raftsched.nodeChecksum" . | quote }}
+  {{- range .Values.nodes.hold }}
+  hold-{{ . }}: "true"
+  {{- end }}

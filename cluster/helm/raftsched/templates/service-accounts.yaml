@@ -1,0 +1,11 @@
+{{- range $component, $values := dict "node" .Values.nodes "worker" .Values.workers }}
+{{- if ($values.serviceAccount).create }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "raftsched.serviceAccount" (list $ $component $values) | quote }}
+  labels: {{- include "raftsched.labels" (list $ $component) | nindent 4 }}
+  annotations: {{ $values.serviceAccount.annotations | default dict | toJson }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,154 @@
+"""The chart obeys each value or refuses it, and its guard knows which restarts keep a majority."""
+
+import runpy
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.containers.tools import CHART, RELEASED_CHART, output_of, rendered, tools
+
+SCALING = {"enabled": True, "queues": ["mail"], "target": 5}
+FEATURES = {
+    "existingSecret": "mine",
+    "workers": {"args": ["mail:app"], "autoscaling": SCALING},
+    "serviceMonitor": {"enabled": True},
+    "backup": {"enabled": True, "existingClaim": "backups"},
+}
+
+
+def test_an_unknown_name_is_refused_in_every_section() -> None:
+    def add_unknown(section: dict[str, Any], path: str) -> Iterator[str]:
+        for key, value in section.items():
+            if isinstance(value, dict) and value and key != "requests":
+                yield from add_unknown(value, f"{path}_{key}")
+        section[f"{path}_end"] = 1
+        yield f"{path}_end"
+
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    names = list(add_unknown(values, "unknown"))
+    with pytest.raises(AssertionError, match="unknown_nodes_storage_end") as refusal:
+        rendered(values)
+    assert [name for name in names if name not in str(refusal.value)] == []
+
+
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [
+        ({"nodes": {"hold": [4]}}, "there is no node 4"),
+        ({"nodes": {"podLabels": {"app.kubernetes.io/name": "x"}}}, "app.kubernetes.io/name"),
+        ({"workers": {"env": {"KEY": {"valueFrom": {}}}}}, "workers/env/KEY"),
+        ({"workers": {"args": ["a:b", "--grace=1m"], "graceSeconds": 5}}, "either this value or --grace"),
+        ({"workers": {"autoscaling": SCALING}}, "no workers to scale"),
+        ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"queues": []}}}, "list the queues"),
+        ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 11}}}, "must not exceed"),
+        ({"backup": {"enabled": True}}, "backup.existingClaim"),
+    ],
+)
+def test_values_that_cannot_work_are_refused(values: dict[str, Any], reason: str) -> None:
+    with pytest.raises(AssertionError, match=reason):
+        rendered(values)
+
+
+@pytest.mark.parametrize("values", [{"existingSecret": "mine", "workers": {"args": ["mail:app"]}}, FEATURES])
+def test_reusing_the_values_of_a_released_chart_gives_todays_defaults(tmp_path: Path, values: dict[str, Any]) -> None:
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    (chart / "values.yaml").write_text(output_of(tools("render") / "helm", "show", "values", RELEASED_CHART))
+    reused, fresh = rendered(values, chart), rendered(values)
+    assert reused.pop("Job")["spec"] == fresh.pop("Job")["spec"]
+    assert reused == fresh
+
+
+def test_released_values_are_obeyed_and_immutable_fields_stay() -> None:
+    shared = {"terminationGracePeriodSeconds": "20", "resources": None, "env": {"A": 1, "B": True}, "affinity": None}
+    values = {
+        "image": {"tag": 7, "pullSecrets": [{"name": "registry"}]},
+        "nodes": shared | {"storage": {"size": 500_000, "className": "fast"}},
+        "workers": shared | {"args": ["a:b", "--grace=1m"], "token": {"queues": None}},
+    }
+    old, new = rendered(values, RELEASED_CHART), rendered(values | {"commonLabels": {"team": "shop"}})
+    assert all(one["metadata"]["labels"]["team"] == "shop" for one in new.values())
+    assert old["Deployment"]["spec"]["template"]["spec"] == new["Deployment"]["spec"]["template"]["spec"]
+    for kind in ("StatefulSet", "Deployment", "Service", "PodDisruptionBudget"):
+        assert old[kind]["spec"] | {"template": None} == new[kind]["spec"] | {"template": None}
+
+
+@pytest.mark.parametrize(("section", "kind"), [("nodes", "StatefulSet"), ("workers", "Deployment")])
+def test_pods_can_be_customized(section: str, kind: str) -> None:
+    extra = {"name": "extra"}
+    given = {key: [extra] for key in ("sidecars", "initContainers", "volumes", "volumeMounts")} | {
+        "serviceAccount": {"create": True, "automountToken": True},
+        "priorityClassName": "high",
+        "podLabels": {"team": "shop"},
+        "zoneSpread": "required",
+    }
+    objects = rendered({section: given | ({"args": ["a:b"]} if section == "workers" else {})})
+    template = objects[kind]["spec"]["template"]
+    pod = template["spec"]
+    for found in (pod["containers"], pod["initContainers"], pod["volumes"], pod["containers"][0]["volumeMounts"]):
+        assert found[-1] == extra
+    assert pod["serviceAccountName"] == objects["ServiceAccount"]["metadata"]["name"] == f"jobs-raftsched-{section}"
+    assert (pod["automountServiceAccountToken"], pod["priorityClassName"]) == (True, "high")
+    assert template["metadata"]["labels"]["team"] == "shop"
+    (spread,) = pod["topologySpreadConstraints"]
+    assert (spread["whenUnsatisfiable"], spread["labelSelector"]) == (
+        "DoNotSchedule",
+        objects[kind]["spec"]["selector"],
+    )
+
+
+@pytest.mark.parametrize(
+    ("workers", "last_argument", "registers"),
+    [
+        ({"args": ["mail:app"]}, ["--grace=600s"], True),
+        ({"args": ["mail:app"], "schedules": {"register": False}}, ["--grace=600s"], False),
+        ({"args": ["--shell"]}, ["--grace=600s"], False),
+        ({"args": ["--http=http://web/jobs"]}, ["--grace=600s"], False),
+        ({"command": ["python", "manage.py", "raftsched_worker"]}, ["--grace=600s"], True),
+        ({"command": ["/app/mail"]}, [], False),
+        ({"command": ["/app/mail"], "schedules": {"command": ["/app/register"]}}, [], True),
+    ],
+)
+def test_each_kind_of_worker_gets_only_options_that_it_has(
+    workers: dict[str, Any], last_argument: list[str], registers: bool
+) -> None:
+    objects = rendered({"workers": workers | {"graceSeconds": 600}})
+    pod = objects["Deployment"]["spec"]["template"]["spec"]
+    assert (pod["containers"][0]["args"][-1:], pod["terminationGracePeriodSeconds"]) == (last_argument, 615)
+    assert ("schedules" in objects) == registers
+
+
+def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
+    pod = rendered(FEATURES)["schedules"]["spec"]
+    mounted = {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
+    assert mounted == {volume["name"] for volume in pod["volumes"] if "emptyDir" in volume}
+
+
+def test_keda_owns_the_number_of_workers_down_to_zero() -> None:
+    objects = rendered({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 0}}})
+    assert "replicas" not in objects["Deployment"]["spec"]
+    assert objects["ScaledObject"]["spec"]["minReplicaCount"] == 0
+
+
+@pytest.mark.parametrize(
+    ("members", "down", "replicas", "is_refused"),
+    [
+        (3, set(), 3, False),
+        (3, {3}, 3, False),
+        (3, {2}, 3, True),
+        (3, {1}, 5, True),
+        (3, {1, 2}, 3, False),
+        (5, {1}, 5, False),
+        (5, {1, 5}, 5, False),
+        (5, {1, 4}, 5, True),
+        (5, set(), 3, True),
+        (5, {4, 5}, 3, True),
+    ],
+)
+def test_the_guard_keeps_a_majority(members: int, down: set[int], replicas: int, is_refused: bool) -> None:
+    refusal = runpy.run_path(str(CHART / "files/guard.py"))["quorum_refusal"]
+    voters = set(range(1, members + 1))
+    assert bool(refusal(voters, voters, voters - down, replicas)) == is_refused
