@@ -48,7 +48,7 @@ KEPT = (
     r"(?i:tls[-_]authority)|ALERTS_AUTHORITY|authority\.(pem|key)|[`\".]authority\b|\bauthority( =|=|: )",
     r'APPLICATION_FOLDER|"folder"|damaged(-|\.txt)',
     # Terms and names of other projects.
-    r"[cC]ertificate authorit|AuthorityKeyIdentifier|(default|raw)_authority|:authority|\.tell\(|allSettled",
+    r"[cC]ertificate[ -]authorit|AuthorityKeyIdentifier|(default|raw)_authority|:authority|\.tell\(|allSettled",
     # Any other line of code, if it ends in this comment.
     r"^.*(#|//) released name.*",
 )
