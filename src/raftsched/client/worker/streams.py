@@ -230,7 +230,8 @@ class NodeStream:
                 return
             if was_never_sent(error):
                 error = unreachable_error([self.address], error, self._credentials)
-            self._log_outage("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
+            why = f"no valid token or certificate: {error}" if isinstance(error, Unauthenticated) else error
+            self._log_outage("stream to %s: %s", self.address, why, extra={**fields, "reason": error.reason})
             # A rejected token is fatal only if this stream was never accepted and the worker has no session, as at
             # startup. Otherwise the stream keeps retrying, because the token file may be replaced.
             is_new = not self.node and self._owner.session is None
