@@ -148,8 +148,10 @@ class Namespaces:
     def close(self) -> None:
         """Deletes the namespaces and the bridge. The processes in the namespaces must have exited."""
         for node in self._nodes:
-            with contextlib.suppress(NamespacesUnavailable):
-                _ip("netns", "del", self._name(node))
+            # A closed socket that still retransmits keeps its namespace alive, so the interface is deleted explicitly.
+            for kind in ("link", "netns"):
+                with contextlib.suppress(NamespacesUnavailable):
+                    _ip(kind, "del", self._name(node))
         with contextlib.suppress(NamespacesUnavailable):
             _ip("link", "del", self._bridge)
         # The kernel removes a namespace asynchronously, and the next test may choose the same subnet.
