@@ -58,7 +58,7 @@ class Site:
         done = self._helm(*arguments)
         assert done.returncode
         assert self.kubernetes.call(STATEFUL_SET)["spec"] == before
-        return done.stderr + "".join(self.log(pod, 3) for name, pod in self.kubelet.pods.items() if name in done.stderr)
+        return done.stderr + "".join(self.log(pod, 2) for name, pod in self.kubelet.pods.items() if name in done.stderr)
 
     def log(self, pod: Pod, lines: int = 40) -> str:
         return self.runtime.running[pod.container.name].tail(lines)
@@ -140,7 +140,10 @@ def test_a_node_is_repaired_and_volumes_grow_while_the_others_keep_running(site:
     site.wait(lambda: f"{NAME}-1.hold" in site.runtime.running, "node 1 is held")
     site.wait(lambda: site.node(2).is_ready and site.node(3).is_ready, "the others serve")
     for change in ((*UPGRADE, RESTART), (*UPGRADE, "--set=tls.secretName=new"), ("rollback", "jobs", 2)):
-        assert "no majority of the 3 voters (not ready: [1])" in site.refusal(*change)
+        refusal = site.refusal(*change)
+        assert "no majority of the 3 voters (not ready: [1])" in refusal
+    _, selector = refusal.split("kubectl delete secret -l ")
+    site.kubernetes.call(f"{CORE}/secrets?labelSelector={selector}", method="DELETE")
     site.run("sh", "-c", "echo corrupt > /var/lib/raftsched/data/state/data.mdb")
     assert "damaged-" in site.run("raftsched", "repair", "--data", "/var/lib/raftsched/data")
     site.helm(*UPGRADE, "--set-json=nodes.hold=[]")

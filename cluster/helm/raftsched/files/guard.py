@@ -14,6 +14,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 MOUNTS = Path("/etc/raftsched")
 POD_INDEXES = range(1, 8)
@@ -74,17 +75,24 @@ def observe(host_format: str, replicas: int) -> tuple[set[int], set[int], set[in
     return assumed, assumed, ready
 
 
-def main() -> None:
-    target = json.loads(sys.argv[1])
+def refusal_of(target: dict[str, Any]) -> str:
     for key, sha256 in target["secrets"].items():
         file = MOUNTS / "secrets" / key
         if file.exists() and hashlib.sha256(file.read_bytes()).hexdigest() != sha256:
-            sys.exit(f"refused: this revision has another {key}. Use `helm upgrade`, which keeps the current secrets.")
+            return f"this revision has another {key}. Use `helm upgrade`, which keeps the current secrets."
     deployed = MOUNTS / "release/pod-template"
     if deployed.exists() and deployed.read_text() == target["podTemplate"]:
-        return
-    if refusal := quorum_refusal(*observe(target["host"], target["replicas"]), target["replicas"]):
-        sys.exit(f"refused: {refusal}")
+        return ""
+    return quorum_refusal(*observe(target["host"], target["replicas"]), target["replicas"])
+
+
+def main() -> None:
+    target = json.loads(sys.argv[1])
+    if refusal := refusal_of(target):
+        sys.exit(
+            f"refused: {refusal}\nHelm leaves a refused rollback pending, which blocks upgrades. To discard it, run: "
+            f"kubectl delete secret -l owner=helm,name={target['release']},status=pending-rollback"
+        )
 
 
 if __name__ == "__main__":

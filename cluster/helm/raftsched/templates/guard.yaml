@@ -6,7 +6,7 @@
 {{- end }}
 {{- end }}
 {{- $host := printf "%s-%%d.%s" $name (include "raftsched.nodeDomain" .) }}
-{{- $target := dict "replicas" .Values.nodes.replicas "podTemplate" (include "raftsched.nodeChecksum" .) "host" $host "secrets" $hashes }}
+{{- $target := dict "release" .Release.Name "replicas" .Values.nodes.replicas "podTemplate" (include "raftsched.nodeChecksum" .) "host" $host "secrets" $hashes }}
 {{- if ne (toString (.Values.guard).enabled) "false" }}
 # A rollback renders no templates, but it runs the hooks that were stored with its target revision.
 apiVersion: v1
