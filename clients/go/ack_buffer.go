@@ -112,11 +112,9 @@ func reportMessage(sequence uint64, reports []*report) *pb.WorkerMessage {
 		return &pb.WorkerMessage{Message: &pb.WorkerMessage_Fail{Fail: &pb.Fail{Sequence: sequence, Failures: failures, Notes: notes}}}
 	}
 	for _, c := range completed {
-		if !slices.ContainsFunc(c.Results, func(result []byte) bool { return len(result) > 0 }) {
-			c.Results = nil
-		}
+		// An empty string is a value too, so the encodings decide whether the columns are needed.
 		if slices.Max(c.ResultEncodings) == unspecified {
-			c.ResultEncodings = nil
+			c.Results, c.ResultEncodings = nil, nil
 		}
 	}
 	return &pb.WorkerMessage{Message: &pb.WorkerMessage_Ack{Ack: &pb.Ack{Sequence: sequence, Leases: completed, Notes: notes}}}
