@@ -9,21 +9,47 @@ import (
 
 var errGoexit = errors.New("the handler has ended its goroutine")
 
-// start gives the lease a slot, and a goroutine that runs its handler.
-func (s *session) start(l *lease) {
-	ctx, stop := context.WithCancelCause(s.base)
-	l.began, l.stop = time.Now(), stop
-	s.running++
-	go s.run(ctx, l)
+// startWaiting ensures that a runner looks for a lease if one can begin. A runner is a goroutine that runs one handler
+// after another. Each starts a spare runner before it calls a handler, so blocking handlers soon fill all slots, while
+// short ones share a few goroutines whose stacks have already grown.
+func (s *session) startWaiting() {
+	if s.draining {
+		s.releaseWaiting()
+	} else if !s.spare && len(s.waiting) > 0 && s.running < s.Concurrency {
+		s.spare = true
+		go func() {
+			for l := s.take(true); l != nil; l = s.take(false) {
+				s.run(l)
+			}
+		}()
+	}
 }
 
-func (s *session) run(ctx context.Context, l *lease) {
+// take gives the next waiting lease a slot, or returns nil. The runner itself checks the session, just before each
+// handler, because it may have waited long for a processor.
+func (s *session) take(wasSpare bool) *lease {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.spare = s.spare && !wasSpare
+	for len(s.waiting) > 0 && s.running < s.Concurrency && !s.draining && s.valid() {
+		l := s.waiting[0]
+		s.waiting[0], s.waiting = nil, s.waiting[1:]
+		if !l.ended {
+			l.began = time.Now()
+			l.ctx, l.stop = context.WithCancelCause(s.base)
+			s.running++
+			s.startWaiting()
+			return l
+		}
+	}
+	return nil
+}
+
+func (s *session) run(l *lease) {
+	ctx := l.ctx
 	// These values are reported if the handler calls runtime.Goexit, and so never returns.
 	result, err := encoded{}, errGoexit
 	defer func() { s.onReturn(l, result, err) }()
-	if !s.mayBegin(l) {
-		return
-	}
 	if !l.deadline.IsZero() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, l.deadline, ErrRunTimeout)
@@ -36,21 +62,13 @@ func (s *session) run(ctx context.Context, l *lease) {
 	}
 }
 
-// mayBegin checks the lease again in the handler's goroutine, which may have waited long for a processor.
-func (s *session) mayBegin(l *lease) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.checkExpiry()
-	return !l.ended && !l.interrupted
-}
-
 // onReturn reports what a handler has returned, calls OnError if the attempt has failed, and frees the slot.
 func (s *session) onReturn(l *lease, result encoded, err error) {
 	l.stop(nil)
 	free := func() {
 		s.running--
 		delete(s.lingering, l)
-		s.startWaiting()
+		s.pace.record(time.Since(l.began), len(l.payload))
 	}
 	var failed error
 	s.change(func() {

@@ -21,11 +21,12 @@ const (
 type leases struct {
 	byID    map[uint64]*lease
 	batches map[uint64]*batch
-	// waiting lists the leases whose handlers have not started. It is empty unless the session awaits a renewal, or
-	// more executions have arrived than there are free slots.
+	// waiting lists the leases whose handlers have not started. They are prefetched, or the session awaits a renewal.
 	waiting []*lease
 	// running counts the handlers that have not returned, including those whose lease has ended.
 	running int
+	// spare means that a runner has been started, and has yet to look for a lease.
+	spare bool
 	// declined holds the leases that were cancelled before their handlers started, each with the uptime of the cancel.
 	declined map[leaseKey]time.Duration
 }
@@ -47,7 +48,10 @@ type lease struct {
 	payload []byte
 	// deadline is the end of the run timeout, or zero if the job has none.
 	deadline time.Time
-	// began and stop are set when the handler starts.
+	// startBy is the time after which the lease is released if it still waits for a slot.
+	startBy time.Time
+	// began, ctx and stop are set when the handler starts.
+	ctx   context.Context
 	began time.Time
 	stop  context.CancelCauseFunc
 	// ended means that the outcome is in the ack buffer, or that the lease was abandoned.
@@ -75,6 +79,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 	for _, entry := range message.Upstreams {
 		upstreams[entry.ExecutionId] = slices.Concat(entry.Executions, entry.Others)
 	}
+	now := time.Now()
 	for i, id := range message.ExecutionIds {
 		if earlier := s.byID[id]; earlier != nil {
 			if earlier.Token >= message.Token {
@@ -105,8 +110,9 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			client:       s.client,
 			draining:     s.drainBegun,
 		}}
-		if kind.RunTimeoutMs > 0 {
-			l.deadline = time.Now().Add(time.Duration(kind.RunTimeoutMs) * time.Millisecond)
+		l.startBy = now.Add(longestWait)
+		if timeout := time.Duration(kind.RunTimeoutMs) * time.Millisecond; timeout > 0 {
+			l.deadline, l.startBy = now.Add(timeout), now.Add(min(longestWait, timeout/runTimeoutParts))
 		}
 		s.batch(l.Token).held++
 		s.byID[id] = l
@@ -130,19 +136,14 @@ func (s *session) batch(token uint64) *batch {
 	return s.batches[token]
 }
 
-func (s *session) startWaiting() {
-	for len(s.waiting) > 0 && (s.draining || s.running < s.Concurrency && s.valid()) {
-		l := s.waiting[0]
-		s.waiting = s.waiting[1:]
-		switch {
-		case l.ended:
-		case s.draining:
+// releaseWaiting returns the leases whose handlers have not started to the cluster.
+func (s *session) releaseWaiting() {
+	for _, l := range s.waiting {
+		if s.abandon(l, nil) {
 			s.release(l.Token, l.ID)
-			s.abandon(l, ErrShutdown)
-		default:
-			s.start(l)
 		}
 	}
+	s.waiting = nil
 }
 
 // abandon ends a lease and stops its handler, without reporting an outcome. It returns false if the lease had ended.
@@ -194,8 +195,13 @@ func (s *session) sendReleases() {
 			delete(s.batches, token)
 		}
 	}
-	if len(released) > 0 {
-		stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Release{Release: &pb.Release{Leases: released}}})
+	for len(released) > 0 {
+		batches, count := 1, len(released[0].ExecutionIds)
+		for ; batches < len(released) && count+len(released[batches].ExecutionIds) <= maxReports; batches++ {
+			count += len(released[batches].ExecutionIds)
+		}
+		stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Release{Release: &pb.Release{Leases: released[:batches]}}})
+		released = released[batches:]
 	}
 }
 

@@ -37,12 +37,15 @@ func (s *tokenSource) mask(text string) string {
 	// One token may contain another.
 	slices.SortFunc(tokens, func(a, b string) int { return len(b) - len(a) })
 	for _, token := range tokens {
+		if token == "" {
+			continue
+		}
 		if !ordinaryText.MatchString(token) {
 			quoted := strconv.Quote(token)
 			for _, spelling := range []string{token, quoted[1 : len(quoted)-1], url.QueryEscape(token), url.PathEscape(token)} {
 				text = strings.ReplaceAll(text, spelling, masked)
 			}
-		} else if token != "" {
+		} else {
 			text = strings.ReplaceAll(text, "Bearer "+token, "Bearer "+masked)
 		}
 	}

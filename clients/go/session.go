@@ -54,6 +54,7 @@ type session struct {
 	leases
 	ackBuffer
 	watchdog
+	pace pace
 }
 
 type heartbeat struct {
@@ -189,13 +190,15 @@ func (s *session) tick() {
 	}
 	s.checkLeases(now)
 	s.checkStuck()
+	s.checkPace()
 }
 
 func (s *session) flush() {
 	s.startWaiting()
-	s.sendReleases()
 	s.sendReports()
+	// Credit is withdrawn first, or the released executions would come straight back.
 	s.sendCredit()
+	s.sendReleases()
 }
 
 // nextStream advances a round-robin cursor and returns the next usable stream, or nil if there is none.
@@ -224,32 +227,6 @@ func (s *session) onRenewed(stream *stream, sequence uint64) {
 		s.validUntil = max(s.validUntil, stream.heartbeats[i].sent+s.ttl)
 		s.renewed = max(s.renewed, sequence)
 		stream.heartbeats, stream.renewed = stream.heartbeats[i+1:], true
-	}
-}
-
-// sendCredit requests one execution for each free slot and no more, so that no execution waits in this worker while
-// another worker is idle.
-func (s *session) sendCredit() {
-	free := s.Concurrency - s.running - len(s.waiting)
-	var usable []*stream
-	for _, stream := range s.streams {
-		if stream.usable() {
-			free -= stream.credit()
-			usable = append(usable, stream)
-		}
-	}
-	for ; free > 0 && len(usable) > 0 && s.valid(); free-- {
-		slices.MinFunc(usable, func(a, b *stream) int { return a.credit() - b.credit() }).granted++
-	}
-	for _, stream := range usable {
-		if s.draining {
-			stream.granted = stream.received
-		}
-		if stream.granted != stream.announced {
-			credit := &pb.Credit{Total: uint64(stream.granted), Withdraw: stream.granted < stream.announced}
-			stream.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Credit{Credit: credit}})
-			stream.announced = stream.granted
-		}
 	}
 }
 

@@ -41,7 +41,7 @@ type Worker struct {
 	runs int32
 }
 
-// Handle registers the function for jobs with this handler name. Each call of the function runs in its own goroutine.
+// Handle registers the function for jobs with this handler name. Several goroutines may call it at once.
 //
 // In and Out are encoded as JSON, except that []byte and string are passed unchanged, and struct{} means no data. If
 // the payload cannot be decoded into In, the execution fails permanently. An error or a panic fails the attempt, and
