@@ -54,14 +54,14 @@ export class Execution {
   readonly #attempt: AttemptState;
 
   constructor(batch: Batch, index: number, backend: Backend, attempt: AttemptState) {
-    this.id = batch.executionIds[index] as bigint;
-    this.jobId = batch.jobIds[index] as bigint;
+    this.id = batch.executionId(index);
+    this.jobId = batch.jobId(index);
     this.scheduledFor = new Date(batch.scheduledForMs[index] as number);
     this.idempotencyKey = `${this.jobId}@${batch.scheduledForMs[index]}`;
     this.attempt = batch.attempts[index] ?? 1;
     this.token = batch.header.token;
     this.job = batch.kind(index);
-    const upstreams = batch.upstreams.get(this.id);
+    const upstreams = batch.upstreams.size && batch.upstreams.get(this.id);
     this.upstreams = upstreams ? [...upstreams.executions, ...upstreams.others] : [];
     this.#lastProgress = batch.header.progress;
     this.#backend = backend;

@@ -87,7 +87,7 @@ export function failureOf(thrown: unknown) {
     errorBases: bases.slice(0, 15),
     permanent: thrown instanceof PermanentError,
     snooze: thrown instanceof Snooze,
-    retryAfterMs: BigInt(delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS)),
+    retryAfterMs: delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS),
   };
 }
 

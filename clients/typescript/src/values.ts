@@ -48,11 +48,15 @@ export function encode(value: unknown, reader?: Decoder<unknown>): Encoded {
   if (typeof value === "string" && !(reader && jsonChecks.has(reader))) {
     return { data: Buffer.from(value), encoding: Encoding.TEXT };
   }
-  // A Buffer has its own `toJSON`, which runs first. It keeps that form, which `Buffer.from` reads.
-  const written = JSON.stringify(value, (_, part) =>
-    isUint8Array(part) ? Buffer.from(part).toString("base64") : part,
-  );
-  return { data: Buffer.from(written), encoding: Encoding.JSON };
+  return { data: Buffer.from(stringify(value)), encoding: Encoding.JSON };
+}
+
+/** Writes JSON, with a Uint8Array as base64. A Buffer keeps the form of its own `toJSON`, which `Buffer.from` reads. */
+function stringify(value: unknown): string {
+  // A replacer is slow, so it is used only if the text has what a Uint8Array becomes without one.
+  const plain = JSON.stringify(value);
+  if (!/\{("0":|\})/.test(plain)) return plain;
+  return JSON.stringify(value, (_, part) => (isUint8Array(part) ? Buffer.from(part).toString("base64") : part));
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */

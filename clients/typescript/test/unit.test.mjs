@@ -16,6 +16,7 @@ import { Batch } from "../dist/cjs/session/batch.js";
 import { Credit } from "../dist/cjs/session/credit.js";
 import { tokenSource } from "../dist/cjs/token.js";
 import { decodeResult } from "../dist/cjs/values.js";
+import { FailureLog } from "../dist/cjs/worker/failure-log.js";
 
 const echo = task("echo");
 const loggerTo = (lines) => ({ info() {}, warn: (line) => lines.push(line) });
@@ -136,16 +137,19 @@ test("a batch is read as the generated code wrote it", () => {
   const written = create(LeaseBatchSchema, {
     ...columns,
     scheduledForMs: [-5n, 1_700_000_000_001n],
-    kinds: [{ handler: "a" }, { handler: "b" }],
+    kinds: [
+      { handler: "a" },
+      { handler: "b", namespace: "n", queue: "q", contentType: "c", tenant: "é", runTimeoutMs: 300n, maxAttempts: 3 },
+    ],
     kindIndexes: [1, 0],
     payloads: [new Uint8Array(), new Uint8Array(200).fill(7)],
     wantsReceipt: true,
   });
   const batch = new Batch(toBinary(LeaseBatchSchema, written));
-  for (const [name, values] of Object.entries(columns)) assert.deepEqual(batch[name], values);
+  assert.deepEqual([batch.executionId(1), batch.jobId(1), batch.attempts[1]], [2n ** 64n - 1n, 4n, 300]);
   assert.deepEqual(batch.scheduledForMs, [-5, 1_700_000_000_001]);
   assert.deepEqual([batch.payload(0), batch.payload(1)], written.payloads);
-  assert.deepEqual([batch.kind(0).handler, batch.header.wantsReceipt], ["b", true]);
+  assert.deepEqual([batch.kind(0), batch.header.wantsReceipt], [written.kinds[1], true]);
 });
 
 test("only quick handlers earn a prefetch, which is withdrawn when they end", () => {
@@ -167,4 +171,12 @@ test("only quick handlers earn a prefetch, which is withdrawn when they end", ()
     { total: 6n, withdraw: false },
     { total: 4n, withdraw: true },
   ]);
+});
+
+test("a flood of failures is summarized, but a new kind is logged", () => {
+  const lines = [];
+  const log = new FailureLog(loggerTo(lines).warn);
+  for (const kind of [...Array(100).fill("old"), "new"]) log.add(kind, () => kind);
+  log.endPeriod();
+  assert.deepEqual(lines.slice(59), ["old", "new", "40 more attempts failed: old"]);
 });

@@ -3,7 +3,7 @@
 import type { Confirm } from "../gen/raftsched/v1/worker_pb.js";
 import { nowMs } from "./clock.js";
 import type { Lease } from "./leases.js";
-import { messageOf, type Report } from "./reports.js";
+import { messageOf, type Report, sizeOf } from "./reports.js";
 import { RoundRobin, type Stream } from "./stream.js";
 
 /** A heartbeat waits behind the data on its stream. So messages are kept small, and few are in flight per stream. */
@@ -71,10 +71,13 @@ export class AckBuffer {
       this.#pausedUntilMs = nowMs() + RETRY_PAUSE_MS;
     }
     const reports = this.#unconfirmed.get(sequence)?.reports ?? [];
-    for (const { lease, result, failure } of reports) if (result || failure) this.onOutcomeConfirmed(lease);
+    reports.forEach((report) => {
+      if (!report.isInterim) this.onOutcomeConfirmed(report);
+    });
     this.#unconfirmed.delete(sequence);
     const stale = new Set(staleExecutionIds);
-    const isRejected = (one: Report) => one.result && stale.has(one.lease.executionId) && !this.#repeated.has(one);
+    const isRejected = (one: Report) =>
+      !one.isInterim && !one.failure && stale.has(one.executionId) && !this.#repeated.has(one);
     return stale.size && reports.filter(isRejected).length;
   }
 
@@ -94,10 +97,9 @@ export class AckBuffer {
     const taken: Report[] = [];
     let bytes = 0;
     this.#unsent = this.#unsent.filter((report) => {
-      const { result, failure, progress } = report;
-      if (Boolean(failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE) return true;
-      bytes += result?.data.length ?? failure?.error.length ?? 0;
-      if (progress) bytes += progress.value.length + progress.message.length;
+      if (Boolean(report.failure) !== failures || bytes >= MESSAGE_BYTES || taken.length === MAX_PER_MESSAGE)
+        return true;
+      bytes += sizeOf(report);
       taken.push(report);
       return false;
     });

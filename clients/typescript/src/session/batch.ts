@@ -14,19 +14,20 @@ import {
 } from "../gen/raftsched/v1/worker_pb.js";
 
 const FIELDS = new Map(LeaseBatchSchema.fields.map(({ number, localName }) => [number, localName]));
-const MAX_CACHED_KINDS = 20_000;
-/** Decoded kinds by their encoding, since most batches repeat the kinds of earlier ones. */
-const kinds = new Map<string, JobKind>();
+const KIND = JobKindSchema.field;
 
 export class Batch {
   /** The fields that are not columns. */
   readonly header: Pick<LeaseBatch, "token" | "wantsReceipt" | "upstreams" | "progress">;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
-  readonly executionIds: bigint[] = [];
-  readonly jobIds: bigint[] = [];
+  /** The position of each id in `#bytes`. */
+  readonly #executionIds: number[] = [];
+  readonly #jobIds: number[] = [];
   readonly scheduledForMs: number[] = [];
   readonly attempts: number[] = [];
-  readonly kinds: JobKind[] = [];
+  /** The start and the end of each kind in `#bytes`. A kind is decoded at its first use. */
+  readonly #kindBounds: number[] = [];
+  readonly #kinds: (JobKind | undefined)[];
   readonly #kindIndexes: number[] = [];
   /** The start and the end of each payload in `#bytes`. */
   readonly #payloadBounds: number[] = [];
@@ -47,16 +48,27 @@ export class Batch {
       if (!this.#readColumn(FIELDS.get(tag >>> 3), end)) others.push(encoded.subarray(start, end));
       this.#position = end;
     }
+    this.#kinds = Array(this.#kindBounds.length / 2);
     this.header = fromBinary(LeaseBatchSchema, Buffer.concat(others));
     this.upstreams = new Map(this.header.upstreams.map((one) => [one.executionId, one]));
   }
 
   get size(): number {
-    return this.executionIds.length;
+    return this.#executionIds.length;
+  }
+
+  executionId(index: number): bigint {
+    return this.#view.getBigUint64(this.#executionIds[index] as number, true);
+  }
+
+  jobId(index: number): bigint {
+    return this.#view.getBigUint64(this.#jobIds[index] as number, true);
   }
 
   kind(index: number): JobKind {
-    return this.kinds[this.#kindIndexes[index] ?? 0] as JobKind;
+    const kind = this.#kindIndexes[index] ?? 0;
+    this.#kinds[kind] ??= this.#readKind(this.#kindBounds[2 * kind] ?? 0, this.#kindBounds[2 * kind + 1] ?? 0);
+    return this.#kinds[kind];
   }
 
   /** Returns a view into the batch's buffer. */
@@ -67,9 +79,9 @@ export class Batch {
   /** Reads a field's values up to `end`, whether they are packed or not. Returns false if it is not a column. */
   #readColumn(field: string | undefined, end: number): boolean {
     if (field === "payloads") this.#payloadBounds.push(this.#position, end);
-    else if (field === "kinds") this.kinds.push(this.#readKind(end));
-    else if (field === "executionIds") this.#readIds(this.executionIds, end);
-    else if (field === "jobIds") this.#readIds(this.jobIds, end);
+    else if (field === "kinds") this.#kindBounds.push(this.#position, end);
+    else if (field === "executionIds") this.#readIds(this.#executionIds, end);
+    else if (field === "jobIds") this.#readIds(this.#jobIds, end);
     else if (field === "scheduledForMs") this.#readNumbers(this.scheduledForMs, end);
     else if (field === "attempts") this.#readNumbers(this.attempts, end);
     else if (field === "kindIndexes") this.#readNumbers(this.#kindIndexes, end);
@@ -77,21 +89,43 @@ export class Batch {
     return true;
   }
 
-  #readIds(column: bigint[], end: number): void {
-    for (let at = this.#position; at < end; at += 8) column.push(this.#view.getBigUint64(at, true));
+  #readIds(column: number[], end: number): void {
+    for (let at = this.#position; at < end; at += 8) column.push(at);
   }
 
   #readNumbers(column: number[], end: number): void {
     while (this.#position < end) column.push(this.#varint());
   }
 
-  #readKind(end: number): JobKind {
-    const key = this.#bytes.toString("latin1", this.#position, end);
-    let kind = kinds.get(key);
-    if (!kind) {
-      if (kinds.size >= MAX_CACHED_KINDS) kinds.clear();
-      kind = fromBinary(JobKindSchema, this.encoded.subarray(this.#position, end), { readUnknownFields: false });
-      kinds.set(key, Object.freeze(kind));
+  #readKind(start: number, end: number): JobKind {
+    const kind: JobKind = {
+      $typeName: "raftsched.v1.JobKind",
+      namespace: "",
+      handler: "",
+      queue: "",
+      contentType: "",
+      tenant: "",
+      runTimeoutMs: 0n,
+      maxAttempts: 0,
+    };
+    // One conversion and its slices are cheaper than a conversion for each string, but are right only for ASCII.
+    const latin1 = this.#bytes.toString("latin1", start, end);
+    for (this.#position = start; this.#position < end; ) {
+      const tag = this.#varint();
+      const field = tag >>> 3;
+      if (field === KIND.runTimeoutMs.number) kind.runTimeoutMs = BigInt(this.#varint());
+      else if (field === KIND.maxAttempts.number) kind.maxAttempts = this.#varint();
+      else {
+        const length = this.#length(tag & 7);
+        let text = latin1.slice(this.#position - start, this.#position - start + length);
+        if (/[\x80-\xff]/.test(text)) text = this.#bytes.toString("utf8", this.#position, this.#position + length);
+        this.#position += length;
+        if (field === KIND.namespace.number) kind.namespace = text;
+        else if (field === KIND.handler.number) kind.handler = text;
+        else if (field === KIND.queue.number) kind.queue = text;
+        else if (field === KIND.contentType.number) kind.contentType = text;
+        else if (field === KIND.tenant.number) kind.tenant = text;
+      }
     }
     return kind;
   }

@@ -11,6 +11,8 @@ const MIN_SUSPENSION_MS = 1_500;
 const uncountedMs = () => uptime() * 1_000 - performance.now();
 const startMs = uncountedMs();
 let suspendedMs = 0;
+/** When the uptime was last read, by the wall clock. */
+let checkedMs = 0;
 
 export function nowMs(): number {
   return performance.now() + suspendedMs;
@@ -21,6 +23,9 @@ export function nowMs(): number {
  * system's uptime is too slow for every call of nowMs.
  */
 export function noticeSuspension(): void {
+  // A suspension moves the wall clock too, so it is never noticed late.
+  if (Math.abs(Date.now() - checkedMs) < MIN_SUSPENSION_MS) return;
+  checkedMs = Date.now();
   const totalMs = uncountedMs() - startMs;
   if (totalMs - suspendedMs > MIN_SUSPENSION_MS) suspendedMs = totalMs;
 }

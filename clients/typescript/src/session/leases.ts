@@ -1,12 +1,7 @@
 /** Tracks a worker's leases in the session thread, from their arrival until the cluster has confirmed their outcome. */
 
 import { ExecutionStopped, failureOf, Shutdown, type StopReason } from "../failures.js";
-import {
-  type CancelExecution,
-  CancelReason,
-  type JobKind,
-  type ProgressReport,
-} from "../gen/raftsched/v1/worker_pb.js";
+import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import type { Batch } from "./batch.js";
 import { nowMs } from "./clock.js";
@@ -33,10 +28,10 @@ const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
   [CancelReason.REPLACED]: "REPLACED",
 };
 
-export interface Lease {
+/** The outcome is set when the lease ends. If it has neither a result nor a failure, its result is in shared memory. */
+export interface Lease extends Outcome {
   readonly serial: number;
   readonly executionId: bigint;
-  readonly kind: JobKind;
   readonly batch: HeldBatch;
   readonly index: number;
   /** Whether the outcome is in the ack buffer, or the lease was abandoned. Its handler may still be running. */
@@ -55,8 +50,7 @@ interface HeldBatch {
   readonly token: bigint;
   readonly states: LeaseStates;
   readonly receivedMs: number;
-  /** When its waiting leases are released at the latest. */
-  readonly releaseAtMs: number;
+  readonly received: Batch;
   /** The number of its leases in `#byId`. Heartbeats list the token while this is above zero. */
   held: number;
   /**
@@ -101,27 +95,37 @@ export class Leases {
     return [...this.running.values()].some(({ ended }) => !ended);
   }
 
-  /** Whether leases have waited for too long. */
+  /** Whether the next lease has waited for too long. */
   get isStalled(): boolean {
-    const oldest = this.#waiting[this.#next]?.batch;
-    if (!oldest) return false;
+    const lease = this.#waiting[this.#next];
+    if (!lease) return false;
+    const oldest = lease.batch;
     const idleMs = nowMs() - Math.max(oldest.receivedMs, this.#advancedMs);
     if (this.running.size >= this.concurrency && idleMs >= MIN_WAIT_MS) return true;
-    return [...this.#batches].some((batch) => batch.receivedMs >= oldest.receivedMs && nowMs() >= batch.releaseAtMs);
+    const { runTimeoutMs } = oldest.received.kind(lease.index);
+    const limitMs = Math.min(Number(runTimeoutMs) / 4 || MAX_WAIT_MS, MAX_WAIT_MS);
+    return nowMs() - oldest.receivedMs >= Math.max(limitMs, MIN_WAIT_MS);
   }
 
   onBatch(received: Batch): void {
     const { token } = received.header;
     const states = new LeaseStates(received.size);
-    const waitMs = received.kinds.reduce((ms, kind) => Math.min(ms, Number(kind.runTimeoutMs) / 4 || ms), MAX_WAIT_MS);
-    const releaseAtMs = nowMs() + Math.max(waitMs, MIN_WAIT_MS);
-    const batch: HeldBatch = { token, states, receivedMs: nowMs(), releaseAtMs, held: 0, released: [] };
+    const batch: HeldBatch = { token, states, receivedMs: nowMs(), received, held: 0, released: [] };
     const firstSerial = this.#nextSerial;
     this.#batches.add(batch);
-    received.executionIds.forEach((executionId, index) => {
-      const kind = received.kind(index);
-      this.#add({ serial: this.#nextSerial++, executionId, kind, batch, index, ended: false, stoppedMs: 0 });
-    });
+    for (let index = 0; index < received.size; index++) {
+      const executionId = received.executionId(index);
+      this.#add({
+        serial: this.#nextSerial++,
+        executionId,
+        batch,
+        index,
+        ended: false,
+        stoppedMs: 0,
+        result: undefined,
+        failure: undefined,
+      });
+    }
     this.post({ kind: "batch", firstSerial, encoded: received.encoded, states: states.memory });
   }
 
@@ -175,7 +179,7 @@ export class Leases {
 
   releaseStopped(): void {
     const failure = failureOf(new Shutdown());
-    for (const lease of this.running.values()) this.#finish(lease, { failure }, Date.now());
+    for (const lease of this.running.values()) this.#finish(lease, { failure });
   }
 
   /** Abandons all open leases, and returns whether any had begun. Outcomes in the ack buffer are still sent. */
@@ -225,15 +229,16 @@ export class Leases {
     // Handlers that started within the same 10 ms are reported in one message, with one start time.
     const started = new Map<number, { token: bigint; executionIds: bigint[] }[]>();
     for (const lease of this.running.values()) {
-      const { batch, kind, progress } = lease;
+      const { batch, progress } = lease;
+      const kind = batch.received.kind(lease.index);
       if (kind.runTimeoutMs && now - batch.receivedMs >= kind.runTimeoutMs && this.#stop(lease, "RUN_TIMEOUT")) {
-        this.#finish(lease, { failure: failureOf(new ExecutionStopped("RUN_TIMEOUT")) }, Date.now());
+        this.#finish(lease, { failure: failureOf(new ExecutionStopped("RUN_TIMEOUT")) });
       }
       if (lease.ended) continue;
       if (progress !== lease.sentProgress && now >= (lease.progressDueMs ?? 0)) {
         lease.sentProgress = progress;
         lease.progressDueMs = now + PROGRESS_INTERVAL_MS;
-        this.ackBuffer.add({ lease, progress, startedMs: 0, endedMs: 0 });
+        this.ackBuffer.add({ ...lease, isInterim: true });
       }
       const exactMs = batch.states.startedMs[lease.index] as number;
       if (!streams.includes(lease.startedOver as Stream) && Date.now() - exactMs >= startedAfterMs) {
@@ -288,22 +293,23 @@ export class Leases {
 
   #collectResult(lease: Lease): boolean {
     if (lease.batch.states.get(lease.index) !== State.SUCCEEDED) return false;
-    this.#onHandlerEnd(lease, { result: lease.batch.states.result(lease.index) });
+    this.#onHandlerEnd(lease);
     return true;
   }
 
-  #onHandlerEnd(lease: Lease, outcome: Outcome): void {
+  #onHandlerEnd(lease: Lease, outcome?: Outcome): void {
     const endedMs = lease.batch.states.endedMs[lease.index] as number;
     this.credit.onHandlerEnd(endedMs - (lease.batch.states.startedMs[lease.index] as number));
-    this.#finish(lease, outcome, endedMs);
+    this.#finish(lease, outcome);
   }
 
   /** Adds an attempt's outcome to the ack buffer, unless the lease has already ended. */
-  #finish(lease: Lease, { result, failure }: Outcome, endedMs: number): void {
+  #finish(lease: Lease, outcome?: Outcome): void {
     if (lease.ended) return;
     lease.ended = true;
-    const startedMs = lease.batch.states.startedMs[lease.index] as number;
-    this.ackBuffer.add({ lease, progress: lease.progress, startedMs, endedMs, result, failure });
+    lease.result = outcome?.result;
+    lease.failure = outcome?.failure;
+    this.ackBuffer.add(lease);
   }
 
   /** Ends a lease whose handler has not begun, and returns whether that was so. */

@@ -1,75 +1,88 @@
-/** Encodes reports as Ack and Fail messages. The columns of an Ack are written directly, for the reason in batch.ts. */
+/** Encodes reports as Ack and Fail messages. They are written directly, for the reason in batch.ts. */
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import { AckSchema, CompletedSchema, type ProgressReport, WorkerMessageSchema } from "../gen/raftsched/v1/worker_pb.js";
-import type { Encoded } from "../values.js";
+import { WireType } from "@bufbuild/protobuf/wire";
+import type { FailureReport } from "../failures.js";
+import {
+  AckSchema,
+  CompletedSchema,
+  FailSchema,
+  FailureSchema,
+  NoteSchema,
+  WorkerMessageSchema,
+} from "../gen/raftsched/v1/worker_pb.js";
 import type { Lease } from "./leases.js";
-import type { Outcome } from "./shared.js";
-import type { Outgoing } from "./stream.js";
+import { Writer } from "./writer.js";
 
-/** The outcome of an attempt. Without a result or a failure, it is only a progress report. */
-export interface Report extends Outcome {
-  lease: Lease;
-  progress?: ProgressReport;
-  startedMs: number;
-  endedMs: number;
+/** The outcome of an attempt. An ended lease is its own report. With `isInterim`, it is only a progress report. */
+export type Report = Readonly<Lease> & { isInterim?: true };
+
+const writer = new Writer();
+
+/** The approximate size of a report's variable parts. */
+export function sizeOf({ batch, index, result, failure, progress }: Report): number {
+  const outcome = result?.data.length ?? failure?.error.length ?? batch.states.resultSize(index);
+  return progress ? outcome + progress.value.length + progress.message.length : outcome;
 }
 
 /** Either all of the reports are failures, or none is. */
-export function messageOf(sequence: bigint, reports: Report[]): Outgoing {
-  const keyOf = ({ batch, executionId }: Lease) => ({ token: batch.token, executionId });
-  const notes = reports
-    .filter(({ progress }) => progress)
-    .map(({ lease, progress }) => ({ ...keyOf(lease), progress }));
-  if (reports[0]?.failure) {
-    const failures = reports.map(({ lease, failure, startedMs, endedMs }) => ({
-      ...keyOf(lease),
-      ...failure,
-      startedMs: BigInt(startedMs),
-      endedMs: BigInt(endedMs),
-    }));
-    return { case: "fail", value: { sequence, failures, notes } };
-  }
-  const byBatch = new Map<Lease["batch"], Report[]>();
-  for (const report of reports) {
-    if (report.result) byBatch.get(report.lease.batch)?.push(report) ?? byBatch.set(report.lease.batch, [report]);
-  }
-  const writer = new BinaryWriter().tag(WorkerMessageSchema.field.ack.number, WireType.LengthDelimited).fork();
-  writer.raw(toBinary(AckSchema, create(AckSchema, { sequence, notes })));
-  for (const [{ token }, successes] of byBatch) {
-    writer.tag(AckSchema.field.leases.number, WireType.LengthDelimited).bytes(completedOf(token, successes));
-  }
-  return writer.join().finish();
-}
-
-function completedOf(token: bigint, reports: Report[]): Uint8Array {
-  const { field } = CompletedSchema;
-  const writer = new BinaryWriter().tag(field.token.number, WireType.Bit64).fixed64(token);
-  const write = ({ number }: { number: number }, data: Uint8Array) =>
-    writer.tag(number, WireType.LengthDelimited).bytes(data);
-  const ids = new DataView(new ArrayBuffer(8 * reports.length));
-  reports.forEach(({ lease }, index) => {
-    ids.setBigUint64(8 * index, lease.executionId, true);
+export function messageOf(sequence: bigint, reports: Report[]): Buffer {
+  const isFail = Boolean(reports[0]?.failure);
+  const { field } = isFail ? FailSchema : AckSchema;
+  writer.nested(WorkerMessageSchema.field[isFail ? "fail" : "ack"], () => {
+    writer.tag(field.sequence, WireType.Varint).varint(Number(sequence));
+    for (const { batch, executionId, progress } of reports.filter((report) => report.progress)) {
+      writer.bytes(
+        field.notes,
+        toBinary(NoteSchema, create(NoteSchema, { token: batch.token, executionId, progress })),
+      );
+    }
+    if (isFail) for (const report of reports) writer.nested(FailSchema.field.failures, () => writeFailure(report));
+    else
+      for (const [batch, all] of byBatch(reports))
+        writer.nested(AckSchema.field.leases, () => writeCompleted(batch, all));
   });
-  write(field.executionIds, new Uint8Array(ids.buffer));
-  write(field.startedMs, varints(reports.map(({ startedMs }) => startedMs)));
-  write(field.endedMs, varints(reports.map(({ endedMs }) => endedMs)));
-  if (reports.some(({ result }) => result?.encoding)) {
-    const results = reports.map(({ result }) => result as Encoded);
-    for (const { data } of results) write(field.results, data);
-    write(field.resultEncodings, varints(results.map(({ encoding }) => encoding)));
-  }
   return writer.finish();
 }
 
-/** Packs whole numbers from 0 to 2^53. */
-function varints(values: number[]): Uint8Array {
-  const packed = new Uint8Array(8 * values.length);
-  let length = 0;
-  for (let value of values) {
-    for (; value >= 128; value = Math.floor(value / 128)) packed[length++] = value | 128;
-    packed[length++] = value;
+function byBatch(reports: Report[]): Map<Lease["batch"], Report[]> {
+  const groups = new Map<Lease["batch"], Report[]>();
+  reports.forEach((report) => {
+    if (!report.isInterim) groups.get(report.batch)?.push(report) ?? groups.set(report.batch, [report]);
+  });
+  return groups;
+}
+
+function writeCompleted({ token, states }: Lease["batch"], reports: Report[]): void {
+  const { field } = CompletedSchema;
+  const column = (name: keyof typeof field, write: (report: Report) => void) =>
+    writer.nested(field[name], () => reports.forEach(write));
+  writer.tag(field.token, WireType.Bit64).fixed64(token);
+  column("executionIds", ({ executionId }) => writer.fixed64(executionId));
+  for (const name of ["startedMs", "endedMs"] as const) {
+    const times = states[name];
+    column(name, ({ index }) => writer.varint(times[index] as number));
   }
-  return packed.subarray(0, length);
+  const encodingOf = ({ result, index }: Report) => result?.encoding ?? states.resultEncoding(index);
+  if (!reports.some(encodingOf)) return;
+  column("resultEncodings", (report) => writer.varint(encodingOf(report)));
+  reports.forEach(({ result, index }) => {
+    writer.bytes(field.results, result?.data ?? states.resultData(index));
+  });
+}
+
+function writeFailure({ batch, index, executionId, failure }: Report): void {
+  const { field } = FailureSchema;
+  const { error, errorClass = "", errorBases, permanent, snooze, retryAfterMs } = failure as FailureReport;
+  writer.tag(field.token, WireType.Bit64).fixed64(batch.token);
+  writer.tag(field.executionId, WireType.Bit64).fixed64(executionId);
+  writer.tag(field.startedMs, WireType.Varint).varint(batch.states.startedMs[index] as number);
+  // A stopped handler may still be running.
+  writer.tag(field.endedMs, WireType.Varint).varint(batch.states.endedMs[index] || Date.now());
+  writer.tag(field.permanent, WireType.Varint).varint(Number(permanent));
+  writer.tag(field.snooze, WireType.Varint).varint(Number(snooze));
+  writer.tag(field.retryAfterMs, WireType.Varint).varint(retryAfterMs);
+  writer.string(field.error, error);
+  writer.string(field.errorClass, errorClass);
+  for (const base of errorBases) writer.string(field.errorBases, base);
 }

@@ -1,5 +1,6 @@
 /** Implements the worker's side of docs/worker-protocol.md: streams, heartbeats, credit and graceful shutdown. */
 
+import { once } from "node:events";
 import type { MessagePort } from "node:worker_threads";
 import { status } from "@grpc/grpc-js";
 import { backOff, FIRST_PAUSE_MS, LONGEST_PAUSE_MS, pause } from "../channels.js";
@@ -26,8 +27,6 @@ import { Watchdog } from "./watchdog.js";
  * second.
  */
 const FLUSH_MS = 2;
-/** A worker that has prefetched much can wait longer, and so send fewer messages. */
-const BULK_FLUSH_MS = 10;
 const WELCOME_TIMEOUT_MS = 5_000;
 const REFUSALS = [status.INVALID_ARGUMENT, status.UNAUTHENTICATED, status.PERMISSION_DENIED];
 
@@ -56,7 +55,8 @@ export class Session {
   readonly #heartbeatStreams = new RoundRobin();
   #lastHeartbeat: Heartbeat = { sequence: 0n, sentMs: 0 };
   #renewed = 0n;
-  #draining = false;
+  /** Aborts when the worker begins to stop. */
+  readonly #drain = new AbortController();
   /** Set when stuck handlers end the worker. */
   #stuckError?: RaftschedError;
   /** The latest token that the handler thread was given to mask. */
@@ -107,7 +107,7 @@ export class Session {
   }
 
   #onHandlerMessage(message: ToSession): void {
-    if (message.kind === "drain") this.#draining = true;
+    if (message.kind === "drain") this.#drain.abort();
     if ("progress" in message && message.progress) this.#leases.onProgress(message.serial, message.progress);
     if (message.kind === "returned") this.#leases.onReturned(message.serial, message);
     this.#changed();
@@ -122,7 +122,7 @@ export class Session {
     const until = async (limitMs: number, done: () => boolean) => {
       for (const endMs = nowMs() + limitMs; !done() && nowMs() < endMs; ) await pause(10);
     };
-    while (!this.#draining && !closed.aborted) await pause(TICK_MS);
+    await once(this.#drain.signal, "abort");
     if (closed.aborted) return;
     this.#flush();
     await until(this.#settings.graceMs, () => !this.#leases.awaitsOutcomes);
@@ -250,16 +250,18 @@ export class Session {
 
   #changed(): void {
     this.#liveness.swapAwake(true);
-    this.#flushTimer ??= setTimeout(() => this.#flush(), this.#credit.isBulk ? BULK_FLUSH_MS : FLUSH_MS);
+    // A worker that has prefetched much can wait for the next tick, and so send fewer messages.
+    if (!this.#credit.isBulk) this.#flushTimer ??= setTimeout(() => this.#flush(), FLUSH_MS);
   }
 
   #flush(): void {
+    clearTimeout(this.#flushTimer);
     this.#flushTimer = undefined;
     // This comes first, so that a result that `collect` misses wakes this thread again.
-    this.#liveness.swapAwake(false);
+    this.#liveness.swapAwake(this.#credit.isBulk);
     this.#leases.collect();
-    const takesWork = this.#valid && !this.#draining && !this.#watchdog.loopIsBlocked;
-    const releases = this.#draining || this.#leases.isStalled;
+    const takesWork = this.#valid && !this.#drain.signal.aborted && !this.#watchdog.loopIsBlocked;
+    const releases = this.#drain.signal.aborted || this.#leases.isStalled;
     if (releases) this.#leases.releaseWaiting();
     this.#leases.ackBuffer.flush(this.#streams);
     if (releases || !takesWork || this.#leases.ackBuffer.isBackedUp) this.#credit.stopPrefetching();
@@ -274,7 +276,7 @@ export class Session {
     this.#leases.collect();
     this.#credit.tick();
     this.#stuckError ??= this.#watchdog.tick([...this.#leases.running.values()]);
-    if (this.#stuckError) this.#draining = true;
+    if (this.#stuckError) this.#drain.abort();
     const token = this.#dialer.token();
     if (token !== this.#token) this.#post({ kind: "token", token });
     this.#token = token;
@@ -294,7 +296,7 @@ export class Session {
       if (stream) this.#sendHeartbeat(stream);
     }
     this.#leases.check(this.#streams, startedAfterMs);
-    this.#changed();
+    this.#flush();
   }
 
   #sendHeartbeat(stream: Stream): void {
@@ -303,7 +305,7 @@ export class Session {
     stream.heartbeats.push(this.#lastHeartbeat);
     stream.send({
       case: "heartbeat",
-      value: { sequence, heldTokens: this.#leases.heldTokens, draining: this.#draining },
+      value: { sequence, heldTokens: this.#leases.heldTokens, draining: this.#drain.signal.aborted },
     });
   }
 

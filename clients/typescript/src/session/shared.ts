@@ -8,10 +8,11 @@ import type { Config } from "../config.js";
 import type { RaftschedError } from "../errors.js";
 import type { FailureReport, StopReason } from "../failures.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
-import { type Encoded, NO_VALUE } from "../values.js";
+import type { Encoded } from "../values.js";
 
-/** The interval of both threads' timers. */
+/** The interval of the session thread's timer, and of the handler thread's. */
 export const TICK_MS = 50;
+export const HANDLER_TICK_MS = 200;
 /** During shutdown, stopped handlers have this long to clean up, and the Goodbye message has this long to arrive. */
 export const SHUTDOWN_STEP_TIMEOUT_MS = 2_000;
 
@@ -151,10 +152,16 @@ export class LeaseStates {
     return this.change(index, State.RUNNING, State.SUCCEEDED);
   }
 
-  result(index: number): Encoded {
-    const at = index * RESULT_BYTES;
-    const encoding = this.#results[at];
-    if (!encoding) return NO_VALUE;
-    return { encoding, data: this.#results.subarray(at + 2, at + 2 + (this.#results[at + 1] as number)) };
+  resultEncoding(index: number): Encoded["encoding"] {
+    return this.#results[index * RESULT_BYTES] as number;
+  }
+
+  resultSize(index: number): number {
+    return this.#results[index * RESULT_BYTES + 1] as number;
+  }
+
+  resultData(index: number): Uint8Array {
+    const start = index * RESULT_BYTES + 2;
+    return this.#results.subarray(start, start + this.resultSize(index));
   }
 }

@@ -15,7 +15,7 @@ import {
 import { Batch } from "./batch.js";
 
 /** A WorkerMessage, which may already be encoded. */
-export type Outgoing = Uint8Array | MessageInitShape<typeof WorkerMessageSchema>["message"];
+export type Outgoing = Buffer | MessageInitShape<typeof WorkerMessageSchema>["message"];
 export type Incoming = ServerMessage["message"] | { case: "batch"; value: Batch };
 
 export interface Heartbeat {
@@ -96,7 +96,7 @@ export class RoundRobin {
 }
 
 function serialize(message: Outgoing): Buffer {
-  if (message instanceof Uint8Array) return Buffer.from(message);
+  if (Buffer.isBuffer(message)) return message;
   return Buffer.from(toBinary(WorkerMessageSchema, create(WorkerMessageSchema, { message })));
 }
 

@@ -74,5 +74,5 @@ export class Watchdog {
 }
 
 function namesOf(leases: readonly Lease[]): string {
-  return [...new Set(leases.map(({ kind }) => kind.handler))].sort().join(", ");
+  return [...new Set(leases.map(({ batch, index }) => batch.received.kind(index).handler))].sort().join(", ");
 }

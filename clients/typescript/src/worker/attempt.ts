@@ -43,9 +43,8 @@ export class Attempt implements AttemptState {
 
   get signal(): AbortSignal {
     this.#stop ??= new AbortController();
-    // A handler that computes receives no message, but can poll this.
-    const reason = this.stopped?.reason ?? this.states.stopReason(this.index);
-    if (reason) this.stop(reason);
+    // This does not look at shared memory: a listener that a handler adds before its first `await` must see the abort.
+    if (this.stopped) this.#stop.abort(this.stopped);
     return this.#stop.signal;
   }
 

@@ -4,6 +4,7 @@ import type { Execution } from "../execution.js";
 import { failureOf, PermanentError, Snooze } from "../failures.js";
 import { mask } from "../masking.js";
 import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying } from "../values.js";
+import { FailureLog } from "./failure-log.js";
 
 const UNKNOWN_HANDLER_DELAY_MS = 5_000;
 
@@ -24,6 +25,7 @@ export class Handlers {
   readonly errorHooks: ErrorHook[] = [];
   /** The calls of error hooks that have not ended. They never reject. */
   readonly pendingHooks = new Set<Promise<unknown>>();
+  readonly failureLog = new FailureLog((text) => this.log("warn", text));
 
   constructor(private readonly logger: Logger) {}
 
@@ -51,9 +53,12 @@ export class Handlers {
   }
 
   /** Logs a failed attempt, and starts the error hooks. */
-  onFailure(error: unknown, execution: Execution): void {
+  onFailure(error: unknown, execution: Execution, failure = failureOf(error)): void {
     const { attempt, jobId, job } = execution;
-    this.log("warn", `attempt ${attempt} of job ${jobId} (${job.handler}) failed: ${failureOf(error).error}`);
+    this.failureLog.add(
+      `${failure.errorClass} in ${job.handler}`,
+      () => `attempt ${attempt} of job ${jobId} (${job.handler}) failed: ${failure.error}`,
+    );
     for (const hook of this.errorHooks) {
       const pending: Promise<unknown> = (async () => hook(error, execution))()
         .catch((thrown) => this.log("warn", `an error hook failed: ${failureOf(thrown).error}`))

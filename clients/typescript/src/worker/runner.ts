@@ -103,7 +103,7 @@ export class Runner {
     this.#beginning = false;
   }
 
-  /** Begins the next lease unless it was withdrawn. Returns whether it has begun. */
+  /** Begins the next lease unless it was withdrawn. Returns whether its handler has returned a promise. */
   #beginNext(now: number): boolean {
     const arrival = this.#arrivals[0] as Arrival;
     const index = arrival.next++;
@@ -112,21 +112,40 @@ export class Runner {
     if (!arrival.states.change(index, State.WAITING, State.RUNNING)) return false;
     const attempt = new Attempt(arrival, index, this);
     this.#running.set(attempt.serial, attempt);
-    void this.#run(attempt, arrival.batch.payload(index));
-    return true;
+    let value: unknown;
+    try {
+      value = this.handlers.call(arrival.batch.payload(index), attempt.execution);
+    } catch (thrown) {
+      this.#end(attempt, undefined, thrown);
+      return false;
+    }
+    if (typeof (value as PromiseLike<unknown> | undefined)?.then === "function") {
+      Promise.resolve(value).then(
+        (resolved) => this.#onReturn(attempt, resolved),
+        (thrown) => this.#end(attempt, undefined, thrown),
+      );
+      return true;
+    }
+    this.#onReturn(attempt, value);
+    return false;
   }
 
-  async #run(attempt: Attempt, payload: Uint8Array): Promise<void> {
-    const { execution, states, index } = attempt;
+  #onReturn(attempt: Attempt, value: unknown): void {
     let result: Encoded | undefined;
     let thrown: unknown;
     try {
-      result = this.handlers.encodeResult(await this.handlers.call(payload, execution), execution);
+      result = this.handlers.encodeResult(value, attempt.execution);
     } catch (error) {
-      thrown = unwrapShutdown(error);
+      thrown = error;
     }
+    this.#end(attempt, result, thrown);
+  }
+
+  #end(attempt: Attempt, result: Encoded | undefined, thrown: unknown): void {
+    const { states, index } = attempt;
     states.endedMs[index] = Date.now();
-    if (!result || attempt.progress || !states.succeed(index, result)) this.#postOutcome(attempt, result, thrown);
+    if (!result || attempt.progress || !states.succeed(index, result))
+      this.#postOutcome(attempt, result, unwrapShutdown(thrown));
     else if (!this.liveness.swapAwake(true)) this.post({ kind: "wake" });
     this.#running.delete(attempt.serial);
     this.#resume();
@@ -144,6 +163,7 @@ export class Runner {
     this.post({ kind: "returned", serial, progress, result, failure });
     const reason = states.stopReason(index);
     if (reason) this.onStop(serial, reason);
-    else if (failure && !failure.snooze && !attempt.stopped) this.handlers.onFailure(thrown, attempt.execution);
+    else if (failure && !failure.snooze && !attempt.stopped)
+      this.handlers.onFailure(thrown, attempt.execution, failure);
   }
 }

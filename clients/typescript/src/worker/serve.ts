@@ -10,7 +10,13 @@ import type { Backend } from "../execution.js";
 import { DedupService } from "../gen/raftsched/v1/dedup_pb.js";
 import { registerToken } from "../masking.js";
 import { Session } from "../session/session.js";
-import { Liveness, type Settings, SHUTDOWN_STEP_TIMEOUT_MS, TICK_MS, type ToHandlers } from "../session/shared.js";
+import {
+  HANDLER_TICK_MS,
+  Liveness,
+  type Settings,
+  SHUTDOWN_STEP_TIMEOUT_MS,
+  type ToHandlers,
+} from "../session/shared.js";
 import type { Handlers } from "./handlers.js";
 import { Runner } from "./runner.js";
 
@@ -21,7 +27,7 @@ export async function serve(settings: Settings, handlers: Handlers, stop: AbortS
   const runner = new Runner(handlers, settings.concurrency, backendOf(client), liveness, (message) =>
     session.postMessage(message),
   );
-  const ticker = setInterval(() => runner.tick(), TICK_MS);
+  const ticker = setInterval(() => runner.tick(), HANDLER_TICK_MS);
   const drain = () => runner.drain();
   if (stop.aborted) drain();
   else stop.addEventListener("abort", drain);
@@ -44,6 +50,7 @@ export async function serve(settings: Settings, handlers: Handlers, stop: AbortS
     clearInterval(ticker);
     stop.removeEventListener("abort", drain);
     runner.close();
+    handlers.failureLog.endPeriod();
     await (session instanceof Thread ? session.terminate() : session.close());
     const hooksEnded = new AbortController();
     void Promise.all(handlers.pendingHooks).then(() => hooksEnded.abort());
