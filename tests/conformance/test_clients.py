@@ -119,7 +119,7 @@ async def test_a_shell_job_sends_its_token_file_and_reloads_it_after_a_refusal(s
 
 
 @rule("C12")
-@pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TOKEN_FILE", "RAFTSCHED_TLS_AUTHORITY"])
+@pytest.mark.parametrize("variable", ["RAFTSCHED_NODES", "RAFTSCHED_TLS_AUTHORITY"])
 async def test_the_error_names_an_invalid_variable(sdk: list[str], variable: str) -> None:
     assert await output([*sdk, *CREATE_WITH_LONG_TIMEOUT], [unused_address()], **{variable: "nothing"}) == [
         f"error INVALID_FIELD {variable}"

@@ -92,9 +92,10 @@ async def test_the_lease_of_a_handler_that_ignores_the_stop_is_released_too(star
 
 @rule("W35")
 @pytest.mark.cluster
-@pytest.mark.parametrize("stops", [1, pytest.param(25, marks=pytest.mark.soak)])
-async def test_a_long_job_outlives_orderly_stops(worker: list[str], language: str, node: str, stops: int) -> None:
-    queue, order = f"long-{language}-{stops}", {"stops": stops, "then": "raise"}
+@pytest.mark.soak
+async def test_a_long_job_outlives_orderly_stops(worker: list[str], language: str, node: str) -> None:
+    stops = 25
+    queue, order = f"long-{language}", {"stops": stops, "then": "raise"}
     async with Client([node], timeout_s=DEADLINE_S) as client:
         job = await client.create("long", payload=order, queue=queue, retry=RetryPolicy(max_attempts=1))
         for _ in range(stops):

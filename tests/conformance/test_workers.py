@@ -7,7 +7,7 @@ import time
 import pytest
 
 from raftsched.model.errors import Unauthenticated
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 from tests.conformance.rules import rule
 from tests.conformance.running import running
 from tests.conformance.worker_cluster import SLOTS, StartCluster
@@ -37,6 +37,14 @@ async def test_all_streams_share_one_session_and_results_arrive(start_cluster: S
         assert (echoed, nothing, json.loads(added)) == (b"a\x00\xff", b"", {"sum": 5})
         assert described.decode() == f"1000004@1700000000004 2 {token}"
         await cluster.until(lambda: cluster.held_tokens == [])
+
+
+@rule("V2")
+async def test_a_lone_empty_result_keeps_its_encoding(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        await cluster.succeed_once(cluster.offer("give.text", b'{"value": ""}'))
+        [lease] = cluster.all_messages("ack")[0].leases
+        assert (lease.results, lease.result_encodings) == ([b""], [execution_pb2.RESULT_ENCODING_TEXT])
 
 
 @rule("W14")

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from raftsched.dispatch import worker_messages
+from raftsched.model import levels
 from raftsched.v1 import worker_pb2
 from tests.conformance.running import Program
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
@@ -18,6 +20,20 @@ class WorkerCluster(ScriptedCluster):
     program: Program
     # The handler `hold` runs until this file exists.
     gate: Path
+
+    async def __aexit__(self, *exception: object) -> None:
+        """Raises ProtocolViolation if the worker has sent a report that a real node would refuse."""
+        await super().__aexit__(*exception)
+        for ack in self.all_messages("ack"):
+            worker_messages.ack_commands(ack)
+            worker_messages.note_commands(ack.notes, "ack.notes", levels.HIGHEST)
+        for fail in self.all_messages("fail"):
+            worker_messages.fail_commands(fail, levels.HIGHEST)
+            worker_messages.note_commands(fail.notes, "fail.notes", levels.HIGHEST)
+        for started in self.all_messages("started"):
+            worker_messages.started_command(started)
+        for release in self.all_messages("release"):
+            worker_messages.release_command(release)
 
     def offer(self, handler: str, payload: bytes = b"", count: int = 1, **kind: Any) -> list[Entry]:
         return self.add(handler, count, payload=payload, queue="conformance", **kind)
