@@ -138,7 +138,7 @@ async def test_results_are_passed_to_downstream_steps(node: str) -> None:
 async def test_the_workflow_of_the_docs_runs(node: str) -> None:
     blocks = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     (create,) = [block for block in blocks if "create_workflow" in block]
-    (handlers,) = [block for block in blocks if "upstream_result" in block]
+    (handlers,) = [block for block in blocks if "upstream_value" in block]
     # Run the example on a separate queue, and now instead of at 02:00.
     create = create.replace('cron="0 2 * * *", time_zone="Europe/Berlin"', 'run_at=now, queue="readme"')
     create = create.replace('"etl.load"', '"etl.load", queue="readme"').replace('"mail.send"', '"m", queue="readme"')
