@@ -102,6 +102,10 @@ func (s *session) finish(l *lease, result encoded, err error) {
 	outcome := &report{lease: l, ended: time.Now(), result: result, progress: l.sentProgress}
 	if err != nil {
 		failure := failureOf(err, tokens)
+		if s.draining && failure.Snooze && failure.RetryAfterMs == 1 {
+			// The handler has yielded to the drain, which is an orderly release too.
+			failure.ErrorClass = shutdownClass
+		}
 		failure.Token, failure.ExecutionId = l.Token, l.ID
 		failure.StartedMs, failure.EndedMs = l.began.UnixMilli(), outcome.ended.UnixMilli()
 		if outcome.failure = failure; !failure.Snooze {

@@ -27,10 +27,11 @@ const (
 	maxClassBytes = 200
 	maxBases      = 15
 	longestDelay  = 30 * 24 * time.Hour
+	shutdownClass = "raftsched.Shutdown"
 )
 
 // errReleased hands a lease back to the cluster at a shutdown. It counts neither as a failure nor as a lost lease.
-var errReleased = WithClass(snooze(ErrShutdown, 0), "raftsched.Shutdown")
+var errReleased = WithClass(snooze(ErrShutdown, 0), shutdownClass)
 
 // anonymousClasses are the types behind errors.New, errors.Join and fmt.Errorf, which say nothing about an error.
 var anonymousClasses = []string{"errors.errorString", "errors.joinError", "fmt.wrapError", "fmt.wrapErrors"}

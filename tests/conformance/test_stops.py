@@ -50,7 +50,7 @@ async def test_a_handler_sees_at_once_that_its_worker_is_draining(start_cluster:
         cluster.program.process.terminate()
         assert await cluster.program.exit_code() == 0
         failure = cluster.failures()[entry.id]
-        assert (failure.snooze, failure.retry_after_ms) == (True, 1)
+        assert (failure.snooze, failure.retry_after_ms, failure.error_class) == (True, 1, "raftsched.Shutdown")
         assert cluster.program.lines[-1] == f"draining {entry.id}"
         assert final_progress(cluster) == {entry.id: b"1"}
 

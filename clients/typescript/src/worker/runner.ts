@@ -2,7 +2,7 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Backend } from "../execution.js";
-import { ExecutionStopped, failureOf, type StopReason, unwrapShutdown } from "../failures.js";
+import { ExecutionStopped, failureOf, Shutdown, type StopReason, unwrapShutdown } from "../failures.js";
 import { Batch } from "../session/batch.js";
 import { LeaseStates, type Liveness, State, TICK_MS, type ToSession } from "../session/shared.js";
 import type { Encoded } from "../values.js";
@@ -154,6 +154,8 @@ export class Runner {
   #postOutcome(attempt: Attempt, value: Encoded | undefined, thrown: unknown): void {
     const { serial, states, index, progress } = attempt;
     const failure = value ? undefined : failureOf(thrown);
+    // A handler that yields to the drain makes an orderly release too.
+    if (this.isDraining && failure?.snooze && failure.retryAfterMs === 1) failure.errorClass = new Shutdown().name;
     // Posting a view would clone its whole buffer.
     const result = value && {
       data: value.data.length ? new Uint8Array(value.data) : new Uint8Array(),

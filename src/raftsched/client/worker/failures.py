@@ -25,8 +25,13 @@ def shutdown_report(error: BaseException | None) -> Report:
     `error` is what the handler has raised since, if anything. It matters only if it is the handler's own snooze.
     """
     if error is not None and (own := report_of(error)).snooze:
-        return own
+        return while_draining(own)
     return Report("the worker was shut down", classes=(_SHUTDOWN_CLASS,), retry_after_ms=1, snooze=True)
+
+
+def while_draining(report: Report) -> Report:
+    """Marks a snooze without a delay as an orderly release, after which the attempt may continue past `max_elapsed`."""
+    return report._replace(classes=(_SHUTDOWN_CLASS,)) if report.snooze and report.retry_after_ms == 1 else report
 
 
 class FailureReporter:

@@ -24,7 +24,7 @@ from raftsched.client.draining import Draining
 from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
 from raftsched.client.messages.results import encode_result
 from raftsched.client.worker import sentry
-from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report
+from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import LeasedBlock, Released
 from raftsched.client.worker.logs import current_execution
@@ -541,7 +541,7 @@ class RunnerPool:
             # The handler did not fail: the event loop is shutting down. The execution runs again once the session ends.
             context.mark_stopped(StopReason.SHUTDOWN)
             return
-        report = report_of(error)
+        report = while_draining(report_of(error)) if context.draining else report_of(error)
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
         # raise.
