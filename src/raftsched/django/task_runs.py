@@ -11,7 +11,7 @@ from typing import Any
 
 from django.utils import timezone
 
-from raftsched.client.context import Context
+from raftsched.client.context import Context, StopReason
 from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import report_of
 from raftsched.client.messages.results import JsonResult, encode_result
@@ -77,7 +77,7 @@ def _run(context: Context, payload: bytes) -> bytes:
         value, encoded = _as_json(task.call(*first, *result.args, **result.kwargs))
     except BaseException as error:
         snooze_for_outage(context, error)
-        if _is_last_failure(context, task, error):
+        if _outcome_counts(context) and _is_last_failure(context, task, error):
             path = f"{type(error).__module__}.{type(error).__qualname__}"
             text = "".join(traceback.format_exception(error))
             result.errors.append(TaskError(exception_class_path=path, traceback=text))
@@ -85,9 +85,15 @@ def _run(context: Context, payload: bytes) -> bytes:
             # The signal is sent inside the `except` block, because receivers read the error from `sys.exc_info`.
             signals.task_finished.send_robust(sender, task_result=result)
         raise
-    set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
-    signals.task_finished.send_robust(sender, task_result=result)
+    if _outcome_counts(context):
+        set_fields(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+        signals.task_finished.send_robust(sender, task_result=result)
     return encoded
+
+
+def _outcome_counts(context: Context) -> bool:
+    """Whether the worker reports what the task returns or raises. After a stop, it does so only for a cancel."""
+    return context.stop_reason in (None, StopReason.CANCELLED)
 
 
 def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:

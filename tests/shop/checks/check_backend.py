@@ -10,7 +10,7 @@ from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 from django.utils import timezone
 
-from raftsched.client import InvalidField, JobFailed, PermanentError, RetryPolicy
+from raftsched.client import InvalidField, JobFailed, PermanentError, RetryPolicy, StopReason, current_context
 from raftsched.django import app, outbox
 from raftsched.django.backend import RaftschedBackend
 from raftsched.django.task_api import InvalidTask, TaskResultDoesNotExist, signals, task_backends
@@ -159,6 +159,17 @@ class Backend(TransactionTestCase):
         self.addCleanup(signals.task_finished.disconnect, broken)
         result = self.finished(add.enqueue(1))
         assert (result.status, result.attempts) == ("SUCCESSFUL", 1)
+
+    def test_a_task_that_its_worker_has_stopped_has_not_finished(self):
+        def stop(**_):
+            current_context().mark_stopped(StopReason.SHUTDOWN)
+
+        signals.task_started.connect(stop)
+        self.addCleanup(signals.task_started.disconnect, stop)
+        add.enqueue(1)
+        fail.enqueue("permanent")
+        self.cluster.advance(0)
+        assert {status for _, status, *_ in self.received} == {"READY", "RUNNING"}
 
     def test_a_task_of_another_backend_can_be_sent_here(self):
         assert self.finished(elsewhere.using(backend="default").enqueue()).return_value == "here"
