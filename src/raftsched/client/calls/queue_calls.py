@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.cluster_values import WorkerStatus
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import build
+from raftsched.client.messages.fields import build, extend
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, history_values, outlook_value, queue_value
 from raftsched.v1 import queue_pb2
 
@@ -44,7 +44,8 @@ class QueueCalls(ClientPart):
 
     async def demand(self, *queues: str, linearizable: bool = False) -> int:
         """Returns how many handler slots the queues could keep busy now. Paused and throttled work does not count."""
-        request = build(queue_pb2.GetDemandRequest, queues=queues, read=self._read(linearizable))
+        request = build(queue_pb2.GetDemandRequest, read=self._read(linearizable))
+        extend(request, "queues", queues)
         return (await self._call(lambda stubs: stubs.queues.GetDemand, request)).demand
 
     async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:

@@ -58,8 +58,8 @@ async def test_counting_stops_at_its_bound(harness: Harness, monkeypatch: pytest
     assert await harness.client.demand("default") == 3
 
 
-@pytest.mark.parametrize("queues", [(), ("a,b",), ("q",) * 65])
+@pytest.mark.parametrize("queues", [(), ("a,b",), ("q",) * 65, (["mail"],)])
 async def test_invalid_queues_are_refused(harness: Harness, queues: tuple[str, ...]) -> None:
     with pytest.raises(InvalidField) as refusal:
         await harness.client.demand(*queues)
-    assert refusal.value.field == "queues"
+    assert refusal.value.field.removesuffix("[0]") == "queues"
