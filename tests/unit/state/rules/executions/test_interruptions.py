@@ -7,12 +7,16 @@ from raftsched.model.limits import MAX_LOST_LEASES
 from raftsched.model.retry import SHUTDOWN_CLASS
 from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.state.queries.failing import failing_jobs
-from raftsched.state.results import Done, KeyClaimed
+from raftsched.state.results import Acknowledged, Done, KeyClaimed
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
-from tests.unit.state.rules.executions.test_retries import end
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, SUCCEEDED, Node
 
 LONG_MS = 80_000_000
+
+
+def end(node: Node, token: int, **fields: Any) -> list[int]:
+    failure = command_pb2.FailedExecution(token=token, execution=1, started_ms=5, ended_ms=6, **fields)
+    return list(node.want(Acknowledged, command_pb2.Fail(failures=[failure])).stale)
 
 
 def deploy(node: Node, session: int, token: int) -> int:
