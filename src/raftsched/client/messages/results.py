@@ -19,7 +19,7 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 class EncodedResult(bytes):
-    """The bytes of a result, which also tell their encoding. Plain `bytes` stand for an unspecified encoding.
+    """The bytes of a result, which also carry their encoding. Plain `bytes` stand for an unspecified encoding.
 
     Each encoding has a subclass, so an instance needs no attributes, and keeps its encoding when it is pickled.
     Public calls return plain `bytes` instead, because some libraries refuse a subclass.
