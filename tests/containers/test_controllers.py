@@ -149,7 +149,8 @@ def test_a_node_is_repaired_and_volumes_grow_while_the_others_keep_running(site:
     site.helm(*UPGRADE, "--set-json=nodes.hold=[]")
     site.wait_for_rollout()
 
-    assert "--cascade=orphan" in site.refusal(*UPGRADE, "--set=nodes.storage.size=50Gi")
+    for setting in ("className=fast", "size=50Gi"):
+        assert "--cascade=orphan" in site.refusal(*UPGRADE, f"--set=nodes.storage.{setting}")
     site.kubernetes.call(STATEFUL_SET, {"propagationPolicy": "Orphan"}, "DELETE")
     site.wait(lambda: not site.kubernetes.call(STATEFUL_SET.removesuffix(f"/{NAME}"))["items"], "the pods are orphans")
     site.helm(*UPGRADE, "--set=nodes.storage.size=50Gi")

@@ -127,6 +127,12 @@ def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
     assert mounted == {volume["name"] for volume in pod["volumes"] if "emptyDir" in volume}
 
 
+def test_ending_a_hold_does_not_depend_on_helm_removing_a_key() -> None:
+    held, free = (rendered({"nodes": {"hold": ids}})["ConfigMap"]["data"] for ids in ([1, 3], []))
+    assert held["hold"] == "1 3"
+    assert free == held | {"hold": ""}
+
+
 def test_keda_owns_the_number_of_workers_down_to_zero() -> None:
     objects = rendered({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 0}}})
     assert "replicas" not in objects["Deployment"]["spec"]

@@ -54,7 +54,7 @@ spec:
       image: {{ include "raftsched.image" . | quote }}
       {{- include "raftsched.container" . | nindent 6 }}
       command: [sh, -c]
-      args: ['trap "exit 1" TERM; while [ -e "/etc/raftsched/release/hold-$RAFTSCHED_NODE_ID" ]; do sleep 1; done']
+      args: ['trap "exit 1" TERM; while grep -qsw "$RAFTSCHED_NODE_ID" /etc/raftsched/release/hold; do sleep 1; done']
       env:
         - name: RAFTSCHED_NODE_ID
           valueFrom:

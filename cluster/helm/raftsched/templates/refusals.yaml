@@ -10,6 +10,11 @@
 {{- if not (has $size (list $stored (dig "annotations" "raftsched/storage-size" $size .metadata))) }}
 {{- fail (printf "nodes.storage.size: a StatefulSet cannot change its volumes from %s to %s. Enlarge each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $stored $size $name) }}
 {{- end }}
+{{- /* Kubernetes would refuse this only after Helm has changed other objects, including the guard's ConfigMap. */}}
+{{- $class := (first .spec.volumeClaimTemplates).spec.storageClassName | default "" }}
+{{- if ne $class ($nodes.storage.className | default "" | toString) }}
+{{- fail (printf "nodes.storage.className: a StatefulSet cannot change its storage class from %q. Run `kubectl delete statefulset %s --cascade=orphan`, upgrade again, and replace one volume at a time" $class $name) }}
+{{- end }}
 {{- /* Only a member can be ready. Unlike the guard, this check also applies with --dry-run=server and --no-hooks. */}}
 {{- range $id := untilStep (int (add1 $nodes.replicas)) (int (add1 .spec.replicas)) 1 }}
 {{- range (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $id)) | dig "status" "conditions" list }}

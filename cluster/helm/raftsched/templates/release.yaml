@@ -6,6 +6,5 @@ metadata:
   labels: {{- include "raftsched.labels" (list . "node") | nindent 4 }}
 data:
   pod-template: {{ include "raftsched.nodeChecksum" . | quote }}
-  {{- range .Values.nodes.hold }}
-  hold-{{ . }}: "true"
-  {{- end }}
+  # Every revision sets every key, because Helm's client-side apply never removes one that a failed upgrade has added.
+  hold: {{ join " " .Values.nodes.hold | quote }}
