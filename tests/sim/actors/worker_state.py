@@ -84,7 +84,7 @@ class Stream:
 
 
 def encoding_of(execution: int) -> execution_pb2.ResultEncoding:
-    """Returns the encoding that workers give this execution's result. Consecutive ids differ, so a mix-up is noticed."""
+    """Returns the encoding that workers give this execution's result. It varies by id, so a mix-up is noticed."""
     encodings = (
         execution_pb2.RESULT_ENCODING_UNSPECIFIED,
         execution_pb2.RESULT_ENCODING_BYTES,
