@@ -221,7 +221,9 @@ class ScriptedCluster:
             if connection.node.idle:
                 continue
             free = min(connection.credit - connection.sent, self._batch)
-            wanted = [entry for entry in self._ready if entry.kind.queue in connection.queues][: max(0, free)]
+            # A test may have ended an execution that the worker had already released.
+            pending = (entry for entry in self._ready if entry.state == "PENDING")
+            wanted = [entry for entry in pending if entry.kind.queue in connection.queues][: max(0, free)]
             if wanted:
                 self.lease_to(connection, wanted)
 
