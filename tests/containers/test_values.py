@@ -45,6 +45,7 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
         ({"workers": {"autoscaling": SCALING}}, "no workers to scale"),
         ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"queues": []}}}, "list the queues"),
         ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 11}}}, "must not exceed"),
+        ({part: {"serviceAccount": {"create": True, "name": "a"}} for part in ("nodes", "workers")}, "already creates"),
         ({"backup": {"enabled": True}}, "backup.existingClaim"),
     ],
 )

@@ -38,3 +38,8 @@
 {{- if and ($workers.autoscaling).enabled (not (or $workers.args $workers.command)) }}
 {{- fail "workers.autoscaling: there are no workers to scale; set workers.args or workers.command" }}
 {{- end }}
+
+{{- $accounts := list (include "raftsched.serviceAccount" (list . "node" $nodes)) (include "raftsched.serviceAccount" (list . "worker" $workers)) }}
+{{- if and ($nodes.serviceAccount).create ($workers.serviceAccount).create (eq (first $accounts) (last $accounts)) }}
+{{- fail "workers.serviceAccount.create: nodes.serviceAccount already creates this account; set it to false" }}
+{{- end }}
