@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from raftsched.client import JobSpec, Worker
+from raftsched.client import JobSpec, Role, Worker
 from raftsched.client.tasks.schedules import Registrar, keep_registered
 from tests.shop.roles import ClusterWithRoles
 from tests.waiting import DEADLINE_S
@@ -28,3 +28,15 @@ def test_a_denied_round_is_an_error_only_with_schedules(
     (record,) = [one for one in caplog.records if "not registered" in one.message]
     assert record.levelname == level
     assert "call needs the role editor" in record.message
+
+
+def test_an_editor_of_another_namespace_may_register_no_schedules() -> None:
+    """The chart's hook does this for workers whose application leaves the namespace to their token."""
+    app = Worker()
+
+    @app.task(name="shop.mail")
+    def mail() -> None: ...
+
+    with ClusterWithRoles(app) as cluster:
+        app.token = cluster.client.create_token("bank", role=Role.EDITOR, namespace="bank").token
+        assert app.register_schedules() == []

@@ -396,7 +396,7 @@ async def _last_pause_note(client: Client, name: str) -> str | None:
 
 
 async def _may_edit(client: Client) -> bool:
-    """Whether the client's role allows `apply`.
+    """Whether the client's role allows `apply` in the client's namespace.
 
     A worker whose role does not allow it should not just try, because it would then appear in `Client.refusals`, which
     operators check for misconfigured callers.
@@ -405,7 +405,7 @@ async def _may_edit(client: Client) -> bool:
         grant = (await client.who_am_i()).grant
     except NodeTooOld:
         return True
-    return grant is None or grant.role in (Role.EDITOR, Role.ADMIN)
+    return grant is None or (grant.role in (Role.EDITOR, Role.ADMIN) and grant.namespace in ("", client.namespace))
 
 
 def _with_task_name(error: InvalidField, names: list[str]) -> InvalidField:
