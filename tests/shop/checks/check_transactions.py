@@ -191,6 +191,8 @@ class Refusals(WithCluster, TransactionTestCase):
                 ship.send(1)
             transaction.commit()
             transaction.set_autocommit(True)
+            # PostgreSQL cannot drop the test's database while this thread's connection is open.
+            connection.close()
 
         with mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False), autocommit_off():
             asyncio.run(asyncio.to_thread(request))
