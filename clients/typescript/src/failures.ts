@@ -73,9 +73,17 @@ export type FailureReport = ReturnType<typeof failureOf>;
 
 /**
  * Returns the fields of a Failure message for a thrown value. The error class is the error's `name` if it has set one,
- * and otherwise the name of its constructor.
+ * and otherwise the name of its constructor. This never throws, because every attempt must end with an outcome.
  */
 export function failureOf(thrown: unknown) {
+  try {
+    return reportOf(thrown);
+  } catch (error) {
+    return reportOf(new Error(`the thrown value cannot be reported: ${isError(error) ? error.message : "unknown"}`));
+  }
+}
+
+function reportOf(thrown: unknown) {
   const classes = new Set<string>();
   if (thrown instanceof Error && thrown.name !== "Error") classes.add(String(thrown.name));
   for (let kind = thrown; kind instanceof Error; kind = Object.getPrototypeOf(kind)) classes.add(kind.constructor.name);

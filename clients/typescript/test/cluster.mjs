@@ -49,3 +49,14 @@ test("a handler sends a job, and the hook sees each failure once", async () => {
   }
   assert.deepEqual(errors, [["child", "RangeError"]]);
 });
+
+test("handlers begin although the application has replaced its clock", async (context) => {
+  const stop = new AbortController();
+  const last = task("last", here);
+  const job = await client.send(last);
+  const tomorrowMs = Date.now() + 86_400_000;
+  context.mock.method(Date, "now", () => tomorrowMs);
+  await new Worker().handle(last, () => stop.abort()).run(stop.signal);
+  context.mock.restoreAll();
+  assert.equal(await client.waitResult(job.id, last.result), undefined);
+});

@@ -92,6 +92,17 @@ test("a failing error hook is logged, and the next one still runs", async () => 
   assert.match(lines[1], /error hook failed.*broken/);
 });
 
+test("an error that cannot be formatted is still a failure", () => {
+  for (const thrown of [new Snooze(5n), Object.assign(new Error(), { message: Object.create(null) })]) {
+    assert.match(failureOf(thrown).error, /cannot be reported: Cannot convert/);
+  }
+});
+
+test("a failing logger does not replace the handler's error", async () => {
+  const worker = new Worker({ logger: { info() {}, warn: () => assert.fail("closed") } });
+  await assert.rejects(worker.handle(echo, () => Promise.reject(new RangeError())).test(echo, 1), RangeError);
+});
+
 test("a wait that draining aborts is a snooze", async () => {
   const worker = new Worker().handle(echo, (_, { draining }) => sleep(1e6, 0, { signal: draining }));
   await assert.rejects(worker.test(echo, 1, { draining: AbortSignal.abort() }), Snooze);

@@ -67,8 +67,14 @@ export class Handlers {
     }
   }
 
+  /** Never throws, because the runner logs while it ends an attempt. */
   log(level: keyof Logger, text: string): void {
-    this.logger[level](`raftsched: ${mask(text)}`);
+    const line = `raftsched: ${mask(text)}`;
+    try {
+      this.logger[level](line);
+    } catch (error) {
+      process.emitWarning(`${line}\nthe logger failed: ${failureOf(error).error}`);
+    }
   }
 }
 

@@ -13,6 +13,8 @@ import type { Handlers } from "./handlers.js";
 const TURN_MS = 10;
 /** This many progress reports per tick are posted at once, since the handler may block next. Further ones are merged. */
 const PROGRESS_PER_TICK = 100;
+/** The clock that the session thread has too, even after an application's tests have replaced this thread's `Date`. */
+const wallMs = Date.now;
 
 export class Runner {
   isDraining = false;
@@ -92,10 +94,10 @@ export class Runner {
   async #beginWaiting(): Promise<void> {
     this.#beginning = true;
     for (let turnMs = 0; this.#canBegin; ) {
-      const now = Date.now();
+      const now = wallMs();
       if (Math.abs(now - turnMs) >= TURN_MS) {
         await nextTurn();
-        turnMs = Date.now();
+        turnMs = wallMs();
       } else if (now >= this.liveness.validUntilMs) break;
       // The `await` lets an async handler that has already returned store its outcome, before the next one may block.
       else if (this.#beginNext(now)) await undefined;
@@ -143,7 +145,7 @@ export class Runner {
 
   #end(attempt: Attempt, result: Encoded | undefined, thrown: unknown): void {
     const { states, index } = attempt;
-    states.endedMs[index] = Date.now();
+    states.endedMs[index] = wallMs();
     if (!result || attempt.progress || !states.succeed(index, result))
       this.#postOutcome(attempt, result, unwrapShutdown(thrown));
     else if (!this.liveness.swapAwake(true)) this.post({ kind: "wake" });
