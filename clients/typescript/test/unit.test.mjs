@@ -14,6 +14,7 @@ import { LeaseBatchSchema } from "raftsched/v1/worker";
 import { failureOf } from "../dist/cjs/failures.js";
 import { Batch } from "../dist/cjs/session/batch.js";
 import { Credit } from "../dist/cjs/session/credit.js";
+import { Leases } from "../dist/cjs/session/leases.js";
 import { tokenSource } from "../dist/cjs/token.js";
 import { decodeResult } from "../dist/cjs/values.js";
 import { FailureLog } from "../dist/cjs/worker/failure-log.js";
@@ -182,6 +183,18 @@ test("only quick handlers earn a prefetch, which is withdrawn when they end", ()
     { total: 6n, withdraw: false },
     { total: 4n, withdraw: true },
   ]);
+});
+
+test("a short run timeout limits the wait of a lease that is not the next", (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  const batch = { executionIds: [1n, 2n], kinds: [{}, { runTimeoutMs: 800n }], kindIndexes: [0, 1] };
+  const leases = new Leases(1, new Credit(), () => {});
+  leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, batch))));
+  nowMs = 199;
+  assert.equal(leases.isStalled, false);
+  nowMs = 200;
+  assert.equal(leases.isStalled, true);
 });
 
 test("a flood of failures is summarized, but a new kind is logged", () => {

@@ -95,16 +95,19 @@ export class Leases {
     return [...this.running.values()].some(({ ended }) => !ended);
   }
 
-  /** Whether the next lease has waited for too long. */
+  /** Whether any lease has waited for too long. Call `collect` first. */
   get isStalled(): boolean {
-    const lease = this.#waiting[this.#next];
-    if (!lease) return false;
-    const oldest = lease.batch;
-    const idleMs = nowMs() - Math.max(oldest.receivedMs, this.#advancedMs);
-    if (this.running.size >= this.concurrency && idleMs >= MIN_WAIT_MS) return true;
-    const { runTimeoutMs } = oldest.received.kind(lease.index);
-    const limitMs = Math.min(Number(runTimeoutMs) / 4 || MAX_WAIT_MS, MAX_WAIT_MS);
-    return nowMs() - oldest.receivedMs >= Math.max(limitMs, MIN_WAIT_MS);
+    const now = nowMs();
+    const isFull = this.running.size >= this.concurrency && now - this.#advancedMs >= MIN_WAIT_MS;
+    for (const { batch, index } of this.#waiting) {
+      const waitedMs = now - batch.receivedMs;
+      // The leases behind this one have arrived no earlier.
+      if (waitedMs < MIN_WAIT_MS) break;
+      if (isFull || waitedMs >= MAX_WAIT_MS) return true;
+      const { runTimeoutMs } = batch.received.kind(index);
+      if (runTimeoutMs && waitedMs >= Number(runTimeoutMs) / 4) return true;
+    }
+    return false;
   }
 
   onBatch(received: Batch): void {
