@@ -133,8 +133,10 @@ func decodeTyped(e encoded, target any) error {
 
 // takesText reports whether a type gets a text as it is, instead of parsing it as JSON.
 func takesText(target reflect.Type, text []byte) bool {
-	target = plainType(target)
-	return target != nil && (target.Kind() == reflect.String || target.Kind() == reflect.Interface && !startsWithAny(text, "{["))
+	if target = plainType(target); target == nil || target == reflect.TypeFor[json.Number]() {
+		return false
+	}
+	return target.Kind() == reflect.String || target.Kind() == reflect.Interface && !startsWithAny(text, "{[")
 }
 
 func unmarshalText(text []byte, target any) error {

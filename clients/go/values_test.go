@@ -38,6 +38,7 @@ func TestValuesAreReadByTheirEncoding(t *testing.T) {
 	reads(t, `"aGk="`, asJSON, []byte(`"aGk="`))
 	reads(t, `123`, asText, name("123"))
 	reads(t, `123`, asText, 123)
+	reads(t, "123\n", asText, json.Number("123"))
 	reads(t, `123`, asText, any("123"))
 	reads(t, `[a`, asText, any("[a"))
 	reads(t, `[1]`, asText, any([]any{1.0}))
