@@ -32,10 +32,14 @@ func (s *session) take(wasSpare bool) *lease {
 	defer s.mu.Unlock()
 	s.spare = s.spare && !wasSpare
 	for len(s.waiting) > 0 && s.running < s.Concurrency && !s.draining && s.valid() {
-		l := s.waiting[0]
+		l, now := s.waiting[0], time.Now()
+		if l.overdue(now) {
+			s.endPrefetch()
+			break
+		}
 		s.waiting[0], s.waiting = nil, s.waiting[1:]
 		if !l.ended {
-			l.began = time.Now()
+			l.began = now
 			l.ctx, l.stop = context.WithCancelCause(s.base)
 			s.running++
 			s.startWaiting()

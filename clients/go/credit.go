@@ -56,16 +56,20 @@ func (p *pace) prefetch(slots int) int {
 	return min(prefetchGrowth*sum.handlers, perSlot*min(slots, maxPrefetch), fitting, maxPrefetch)
 }
 
-// checkPace ends prefetching when the handlers turn slow, and releases the waiting executions to other workers.
+// checkPace ends prefetching when the handlers turn slow.
 func (s *session) checkPace() {
 	now := time.Now()
 	stalled := s.running >= s.Concurrency && s.pace[0].handlers+s.pace[1].handlers == 0
-	overdue := func(l *lease) bool { return now.After(l.startBy) }
-	if stalled || s.running+len(s.waiting) > s.Concurrency && slices.ContainsFunc(s.waiting, overdue) {
-		s.releaseWaiting()
-		s.pace = pace{}
+	if stalled || slices.ContainsFunc(s.waiting, func(l *lease) bool { return l.overdue(now) }) {
+		s.endPrefetch()
 	}
 	s.pace.advance()
+}
+
+// endPrefetch releases the waiting executions to other workers, and resets the pace.
+func (s *session) endPrefetch() {
+	s.releaseWaiting()
+	s.pace = pace{}
 }
 
 // sendCredit requests one execution for each free slot, plus the prefetch.

@@ -43,3 +43,15 @@ func TestAStalledWorkerWithdrawsCreditAndThenReleases(t *testing.T) {
 	equal(t, credit.Total, 2)
 	equal(t, (<-st.queued).GetRelease().Leases[0].ExecutionIds, ids)
 }
+
+func TestAPrefetchedLeaseIsNotStartedLate(t *testing.T) {
+	s := newSession(t.Context(), Worker{Concurrency: 1}, &Client{})
+	s.validUntil, s.spare = uptime()+time.Hour, true // The test is the runner.
+	ids, kinds := []uint64{1, 2}, []*pb.JobKind{{RunTimeoutMs: 10}}
+	s.onBatch(&stream{}, &pb.LeaseBatch{Token: 1, ExecutionIds: ids, JobIds: ids, ScheduledForMs: []int64{0, 0}, Kinds: kinds})
+	time.Sleep(2 * time.Millisecond)
+	// The first lease had a free slot. Releasing it too could repeat forever.
+	s.onReturn(s.take(false), encoded{}, nil)
+	equal(t, s.take(false) == nil, true)
+	equal(t, s.batches[1].released, []uint64{2})
+}

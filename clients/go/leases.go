@@ -48,7 +48,7 @@ type lease struct {
 	payload []byte
 	// deadline is the end of the run timeout, or zero if the job has none.
 	deadline time.Time
-	// startBy is the time after which the lease is released if it still waits for a slot.
+	// startBy is the time after which the lease is released instead of started. It is zero if a slot was free for it.
 	startBy time.Time
 	// began, ctx and stop are set when the handler starts.
 	ctx   context.Context
@@ -68,6 +68,8 @@ type lease struct {
 }
 
 func (l *lease) timedOut() bool { return !l.deadline.IsZero() && !time.Now().Before(l.deadline) }
+
+func (l *lease) overdue(now time.Time) bool { return !l.startBy.IsZero() && now.After(l.startBy) }
 
 func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 	if message.WantsReceipt {
@@ -110,9 +112,12 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			client:       s.client,
 			draining:     s.drainBegun,
 		}}
-		l.startBy = now.Add(longestWait)
+		wait := longestWait
 		if timeout := time.Duration(kind.RunTimeoutMs) * time.Millisecond; timeout > 0 {
-			l.deadline, l.startBy = now.Add(timeout), now.Add(min(longestWait, timeout/runTimeoutParts))
+			l.deadline, wait = now.Add(timeout), min(wait, timeout/runTimeoutParts)
+		}
+		if s.running+len(s.waiting) >= s.Concurrency {
+			l.startBy = now.Add(wait)
 		}
 		s.batch(l.Token).held++
 		s.byID[id] = l
