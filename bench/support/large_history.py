@@ -15,8 +15,8 @@ from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns as execution_columns
-from raftsched.store.executions.columns import Segment
+from raftsched.store.earlier import columns as execution_columns
+from raftsched.store.earlier.columns import Segment
 from raftsched.v1 import job_pb2
 
 NAMED_EVERY = 100

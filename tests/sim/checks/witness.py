@@ -17,9 +17,9 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
+from raftsched.store.earlier import groups
+from raftsched.store.earlier.groups import Group
 from raftsched.store.environment import Store
-from raftsched.store.executions import groups
-from raftsched.store.executions.groups import Group
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
 from tests.sim.checks import dedup_watch

@@ -23,7 +23,7 @@ from raftsched.state.rules.due_index import due
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.scheduler import limits
 from raftsched.store import keys
-from raftsched.store.executions import groups
+from raftsched.store.earlier import groups
 from raftsched.store.jobs.dependency_rows import Ended
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings

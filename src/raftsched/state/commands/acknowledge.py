@@ -22,9 +22,9 @@ from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns, groups
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group
 
 # The most executions that one command may report. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 20_000

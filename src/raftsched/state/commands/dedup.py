@@ -17,7 +17,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
 from raftsched.store import keys
-from raftsched.store.executions import columns as execution_columns
+from raftsched.store.earlier import columns as execution_columns
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
 

@@ -26,8 +26,8 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
 from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import id_columns, rows
-from raftsched.store.executions import groups
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import groups
+from raftsched.store.earlier.groups import Group
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 2_000

@@ -7,10 +7,10 @@ can also handle executions with scattered ids as one group of individual rows.
 from collections.abc import Iterable, Sequence
 
 from raftsched.store import rows
-from raftsched.store.executions import columns, groups
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import Group
 from raftsched.store.executions.table import Executions, IdRange
 
 

@@ -7,8 +7,8 @@ is the namespace, queue and handler that it belongs to.
 from collections.abc import Iterable, Sequence
 
 from raftsched.state.memory.feed import Change, Feed, MixedChange
-from raftsched.store.executions import groups
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import groups
+from raftsched.store.earlier.groups import Group
 from raftsched.store.records.feed_rows import Source
 
 

@@ -13,6 +13,7 @@ from itertools import filterfalse
 from operator import attrgetter
 from typing import Any
 
+import numpy as np
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
@@ -21,9 +22,12 @@ from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
+from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColumns, Traits
 from raftsched.state.memory.sweep_marks import SweepMarks
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints, Records
 from raftsched.store.environment import Reader, level_of
+from raftsched.store.id_cache import IdCache
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
 from raftsched.store.queues import lane_keys
 from raftsched.store.records.feed_rows import Source
@@ -46,26 +50,6 @@ _kind_values = attrgetter(*_IN_KIND)
 # A *source* is the namespace, queue and handler under which events are recorded. Equal sources share one object, which
 # makes comparing the sources of a batch fast.
 _source = lru_cache(maxsize=1_024)(Source)
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Traits:
-    """The subset of a profile's settings that rules check for a whole batch of executions at once.
-
-    A batch may have thousands of profiles, but usually has few distinct traits. The catalog keeps one object for equal
-    traits, so they compare and hash by identity. Do not keep one beyond the current command: the cache may be cleared.
-    """
-
-    source: Source
-    queue: int
-    handler: int
-    has_concurrency_key: bool
-    jitter_ms: int
-    run_timeout_ms: int
-    max_elapsed_ms: int
-    start_deadline_ms: int
-    pause_after_failures: int
-    depends: bool
 
 
 _trait_values = attrgetter(*(field.name for field in fields(Traits)))
@@ -263,6 +247,12 @@ class Catalog:
         self._kinds: dict[tuple[bytes, int], bytes] = {}
         # The latest argument and result of `traits`. Several rules of one command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
+        # The columns by profile id, and the traits to which they refer by position.
+        self._columns = IdCache(PROFILE_COLUMNS, 1 << 16)
+        self._numbered_traits: list[Traits] = []
+        self._traits_numbers: dict[Traits, int] = {}
+        # The latest argument and result of `columns`.
+        self._latest_columns: tuple[bytes, ProfileColumns] | None = None
 
     def trim(self) -> None:
         """Clears the caches that are too large.
@@ -308,6 +298,30 @@ class Catalog:
             if (traits := self._traits_by_common.get(alike)) is None:
                 traits = self._traits_by_common[alike] = self._equal_traits(*_trait_values(profile))
             self._traits[number] = traits
+
+    def columns(self, profile_ids: Ints) -> ProfileColumns:
+        """Returns the settings of these profiles as arrays. Asking again about the same batch is cheap."""
+        asked = profile_ids.tobytes()
+        if self._latest_columns is None or self._latest_columns[0] != asked:
+            records, is_cached = self._columns.get(profile_ids)
+            if not arrays.all_true(is_cached):
+                missing = arrays.distinct(profile_ids[~is_cached])
+                loaded = self._load_columns(missing.tolist())
+                self._columns.put(missing, loaded)
+                records[~is_cached] = loaded[missing.searchsorted(profile_ids[~is_cached])]
+            self._latest_columns = asked, ProfileColumns(records, self._numbered_traits)
+        return self._latest_columns[1]
+
+    def _load_columns(self, profile_ids: Sequence[int]) -> Records:
+        found = []
+        for one, traits in zip(self.by_id(profile_ids), self.traits_of(profile_ids), strict=True):
+            if traits not in self._traits_numbers:
+                self._traits_numbers[traits] = len(self._numbered_traits)
+                self._numbered_traits.append(traits)
+            lane = one.queue, one.message.priority, one.tenant, one.handler
+            key = one.concurrency_key, one.message.concurrency_limit
+            found.append((self._traits_numbers[traits], one.namespace, *lane, *key))
+        return np.array(found, PROFILE_COLUMNS)
 
     def kinds(self, profile_ids: Collection[int]) -> dict[int, bytes]:
         """Returns each profile's settings for workers, by profile id.

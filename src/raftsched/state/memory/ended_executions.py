@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from raftsched.store import keys
-from raftsched.store.executions.columns import of_row
-from raftsched.store.executions.groups import Group, count_by_profile
+from raftsched.store.earlier.columns import of_row
+from raftsched.store.earlier.groups import Group, count_by_profile
 
 
 class EndedExecutions:

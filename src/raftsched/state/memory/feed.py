@@ -10,11 +10,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.memory.catalog import Catalog, Traits
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.profile_columns import Traits
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns, groups
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group
 from raftsched.store.records import feed_rows
 from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, Source
 from raftsched.store.writer import Writer
@@ -35,7 +36,7 @@ class Change:
     source: Source
     skip_reason: int = 0
     job_keys: list[bytes] = field(default_factory=list)
-    # Groups of executions (store/executions/groups.py), each with the positions within it of the executions that belong
+    # Groups of executions (store/earlier/groups.py), each with the positions within it of the executions that belong
     # to this change.
     executions: list[tuple[Group, Sequence[int]]] = field(default_factory=list)
     # The job ids of those executions, packed, with one item for each group.

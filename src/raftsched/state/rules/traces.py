@@ -10,8 +10,8 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import find_among
-from raftsched.store.executions import groups
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import groups
+from raftsched.store.earlier.groups import Group
 from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 

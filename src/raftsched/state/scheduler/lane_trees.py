@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from raftsched.model.sums import add_count
-from raftsched.store.executions.columns import ranges
+from raftsched.store.earlier.columns import ranges
 from raftsched.store.queues import lane_keys
 
 # Maps the length of a prefix to the length of its parent's prefix.

@@ -28,7 +28,7 @@ from raftsched.state.scheduler.worker_group_cursors import WorkerGroupCursors
 from raftsched.state.scheduler.worker_group_lanes import WorkerGroupLanes
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
-from raftsched.store.executions import columns
+from raftsched.store.earlier import columns
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows

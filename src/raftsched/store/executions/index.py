@@ -22,9 +22,9 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import seek_back
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group
 from raftsched.store.environment import Reader, View, level_of
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import Group
 from raftsched.store.writer import Writer
 
 SECTION_BITS = 10

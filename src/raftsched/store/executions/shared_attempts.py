@@ -13,10 +13,10 @@ from dataclasses import replace
 from itertools import groupby
 
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import CHUNK_BITS, Segment
 from raftsched.store.environment import Reader
-from raftsched.store.executions import columns, groups
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow, cut_error
-from raftsched.store.executions.columns import CHUNK_BITS, Segment
 from raftsched.store.executions.table import Reads
 from raftsched.store.writer import Writer
 

@@ -20,11 +20,11 @@ import lmdb
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import id_columns, keys
 from raftsched.store.cursors import seek_back
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import CHUNK_BITS, Segment
+from raftsched.store.earlier.groups import Group, RowGroup
 from raftsched.store.environment import Reader, Tables
-from raftsched.store.executions import columns, groups
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.columns import CHUNK_BITS, Segment
-from raftsched.store.executions.groups import Group, RowGroup
 from raftsched.store.id_ranges import adjoining, stretches
 from raftsched.store.meta import meta_keys
 from raftsched.store.rows import EXECUTION_STATUS

@@ -18,9 +18,9 @@ from itertools import chain, dropwhile
 from typing import NamedTuple
 
 from raftsched.store import id_columns, keys
+from raftsched.store.earlier.columns import ranges
+from raftsched.store.earlier.groups import picked, places_by
 from raftsched.store.environment import Reader
-from raftsched.store.executions.columns import ranges
-from raftsched.store.executions.groups import picked, places_by
 
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")

@@ -6,8 +6,8 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import error_of, failure_of
 from raftsched.state.queries.jobs import derived_state, get_profile, is_recurring, jobs_of_name, last_execution_row
 from raftsched.store import keys, rows
+from raftsched.store.earlier import columns as execution_columns
 from raftsched.store.environment import View
-from raftsched.store.executions import columns as execution_columns
 from raftsched.store.executions import index as execution_index
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2

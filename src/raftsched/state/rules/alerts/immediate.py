@@ -19,9 +19,9 @@ from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import lifecycle
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import scheduled_times_ms
+from raftsched.store.earlier import columns
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import scheduled_times_ms
 from raftsched.store.executions.table import Reads
 from raftsched.v1 import alert_pb2, event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (

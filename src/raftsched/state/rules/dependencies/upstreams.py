@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import id_columns, keys
-from raftsched.store.executions.groups import Group, count_by_profile, jobs, scheduled_times_ms
+from raftsched.store.earlier.groups import Group, count_by_profile, jobs, scheduled_times_ms
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 

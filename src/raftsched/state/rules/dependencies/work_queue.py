@@ -30,7 +30,7 @@ from raftsched.state.rules.dependencies import (
 )
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import groups
+from raftsched.store.earlier import groups
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import is_any_retiring, workflow_size
 from raftsched.store.jobs.dependency_rows import (

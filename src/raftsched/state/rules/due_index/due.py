@@ -22,8 +22,8 @@ import lmdb
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
-from raftsched.store.executions import columns
-from raftsched.store.executions.groups import Group, RowGroup
+from raftsched.store.earlier import columns
+from raftsched.store.earlier.groups import Group, RowGroup
 from raftsched.store.id_ranges import consecutive_keys
 
 # The number of rows that are first read from each shard when shards are merged, and the factor by which later reads are

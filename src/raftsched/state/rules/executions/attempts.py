@@ -9,10 +9,11 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
+from raftsched.store.earlier import columns
+from raftsched.store.earlier.groups import Group
 from raftsched.store.environment import Table
-from raftsched.store.executions import attempt_rows, columns, shared_attempts
+from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
-from raftsched.store.executions.groups import Group
 from raftsched.store.executions.table import is_kept_in_columns
 
 

@@ -19,9 +19,9 @@ from raftsched.state.rules.executions import attempts, completions, failures, le
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns, groups
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import Group, RowGroup
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group, RowGroup
 from raftsched.store.executions.similar_texts import Texts
 
 # Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`; the time differs

@@ -12,7 +12,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.groups import Group, count_by_profile
+from raftsched.store.earlier.groups import Group, count_by_profile
 
 
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:

@@ -7,7 +7,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions.transitions import RETRY
 from raftsched.store import keys, rows
-from raftsched.store.executions import groups
+from raftsched.store.earlier import groups
 
 
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:

@@ -16,8 +16,8 @@ from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.occurrences import overlap_queue, start_deadline
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import segment
-from raftsched.store.executions.groups import Group, RowGroup, picked
+from raftsched.store.earlier.columns import segment
+from raftsched.store.earlier.groups import Group, RowGroup, picked
 from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)

@@ -13,11 +13,11 @@ from raftsched.model.meters import OTHER
 from raftsched.model.sums import sums
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.catalog import Traits
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.profile_columns import Traits
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns, groups
-from raftsched.store.executions.groups import Group
+from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.groups import Group
 from raftsched.store.records.feed_rows import Source
 from raftsched.v1 import execution_pb2
 

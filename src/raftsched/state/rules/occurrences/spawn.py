@@ -11,7 +11,7 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.executions.transitions import status
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import segment
+from raftsched.store.earlier.columns import segment
 from raftsched.v1 import execution_pb2
 
 _PENDING = status(ExecutionState.PENDING)

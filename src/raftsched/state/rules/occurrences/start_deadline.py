@@ -13,8 +13,8 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
-from raftsched.store.executions.columns import Segment
-from raftsched.store.executions.groups import count_by_profile
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import count_by_profile
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)

@@ -13,7 +13,7 @@ from raftsched.state.earlier import due_order
 from raftsched.state.results import Fired
 from raftsched.state.rules.due_index import due
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import Segment, within_chunks
+from raftsched.store.earlier.columns import Segment, within_chunks
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node
 
 ADJACENT_IDS = keys.ADJACENT_IDS

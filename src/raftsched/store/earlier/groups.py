@@ -16,8 +16,8 @@ from typing import TypeVar
 
 from raftsched.model.sums import sums
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions import columns
-from raftsched.store.executions.columns import HEAD_BYTES, TIMES_BYTES, Segment
+from raftsched.store.earlier import columns
+from raftsched.store.earlier.columns import HEAD_BYTES, TIMES_BYTES, Segment
 from raftsched.store.id_ranges import adjoining, column_of
 
 T = TypeVar("T")

@@ -1,0 +1,77 @@
+"""NumPy helpers for the code that handles many jobs or executions at once.
+
+Replicas must agree to the byte on every platform and NumPy version. Array code therefore keeps these rules:
+
+* It computes with signed 64-bit integers only. NumPy turns a mix of signed and unsigned 64-bit integers into floats,
+  and the width of a result with narrower operands differs between versions.
+* A stored dtype states its width and its byte order. `np.concatenate` and arithmetic return the platform's byte order,
+  so an array is converted to its stored dtype right before `tobytes`.
+* A sort whose keys may be equal is stable.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+Ints = NDArray[np.int64]
+Mask = NDArray[np.bool_]
+# An array with a structured dtype.
+Records = NDArray[Any]
+
+# The stored form of ids and times. All of them are below 2 ** 63, so the bytes equal those of `keys.pack_id`.
+STORED_INT = np.dtype(">i8")
+_KEY = np.dtype("V8")
+
+
+def ints(values: Sequence[int] | NDArray[Any]) -> Ints:
+    return np.asarray(values, np.int64)
+
+
+def id_range(first: int, count: int) -> Ints:
+    return np.arange(first, first + count, dtype=np.int64)
+
+
+def unpack(column: bytes) -> Ints:
+    """Returns the numbers of a packed column. A number of 2 ** 63 or more, which no stored id has, turns negative."""
+    return np.frombuffer(column, STORED_INT).astype(np.int64)
+
+
+def pack(numbers: Ints) -> bytes:
+    return numbers.astype(STORED_INT).tobytes()
+
+
+def as_keys(ids: Ints) -> list[bytes]:
+    """Returns the 8-byte key of each id."""
+    found: list[bytes] = ids.astype(STORED_INT).view(_KEY).tolist()
+    return found
+
+
+def all_true(mask: Mask) -> bool:
+    """Like `mask.all()`, which takes several times as long for a short array."""
+    return b"\0" not in mask.tobytes()
+
+
+def any_true(mask: Mask) -> bool:
+    return b"\1" in mask.tobytes()
+
+
+def run_starts(values: Ints) -> Ints:
+    """Returns the position at which each run of equal values starts."""
+    is_start = np.empty(len(values), np.bool_)
+    is_start[:1] = True
+    np.not_equal(values[1:], values[:-1], out=is_start[1:])
+    return is_start.nonzero()[0]
+
+
+def distinct(values: Ints) -> Ints:
+    """Returns the distinct values in ascending order."""
+    ordered = np.sort(values)
+    return ordered[run_starts(ordered)]
+
+
+def last_positions(values: Ints) -> Ints:
+    """Returns the position of the last occurrence of each distinct value, in ascending order of value."""
+    order = values.argsort(kind="stable")[::-1]
+    return order[run_starts(values[order])][::-1]

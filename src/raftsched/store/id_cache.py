@@ -1,0 +1,62 @@
+"""A cache of fixed-size records by id, which looks up and stores whole arrays at once."""
+
+from typing import Any
+
+import numpy as np
+
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask, Records
+
+
+class IdCache:
+    """A direct-mapped cache: an id's slot is the id modulo `size`, and a record evicts the one that is in its slot.
+
+    Ids are assigned consecutively, so the newest `size` ids never evict each other. One thread owns the cache.
+    """
+
+    def __init__(self, dtype: np.dtype[Any], size: int) -> None:
+        self._dtype = dtype
+        # NumPy copies opaque bytes much faster than it copies a record field by field.
+        self._opaque = np.dtype((np.void, dtype.itemsize))
+        self._allocate(size)
+
+    def _allocate(self, size: int) -> None:
+        # A power of two, and at least 2.
+        self.size = size
+        # The id in each slot. An empty slot has an id that belongs in another slot, so no lookup matches it.
+        self._ids = arrays.id_range(1, size)
+        self._records = np.zeros(size, self._opaque)
+
+    def get(self, ids: Ints) -> tuple[Records, Mask]:
+        """Returns a new array with a record for each id, and whether each was cached. The others are arbitrary."""
+        slots = ids & (self.size - 1)
+        return self._records.take(slots).view(self._dtype), self._ids[slots] == ids
+
+    def get_one(self, number: int) -> bytes | None:
+        slot = number & (self.size - 1)
+        return self._records.item(slot) if self._ids.item(slot) == number else None
+
+    def put(self, ids: Ints, records: Records) -> None:
+        """Stores the records of distinct ids."""
+        slots, opaque = ids & (self.size - 1), records.view(self._opaque)
+        self._ids[slots] = ids
+        # If two of the ids share a slot, NumPy does not promise which of them was stored.
+        if not arrays.all_true(is_stored := self._ids[slots] == ids):
+            slots, opaque = slots[is_stored], opaque[is_stored]
+        self._records[slots] = opaque
+
+    def forget(self, ids: Ints) -> None:
+        slots = ids & (self.size - 1)
+        slots = slots[self._ids[slots] == ids]
+        self._ids[slots] = slots + 1
+
+    def resize(self, size: int) -> None:
+        """Changes the number of slots. A cache that grows keeps its records, and one that shrinks is emptied."""
+        ids, records, before = self._ids, self._records, self.size
+        self._allocate(size)
+        if size > before:
+            slots = arrays.id_range(0, before)
+            is_used = (ids & (before - 1)) == slots
+            slots[is_used] = ids[is_used] & (size - 1)
+            self._records[slots] = records
+            self._ids[slots[is_used]] = ids[is_used]
