@@ -7,6 +7,7 @@ from collections.abc import Generator
 import pytest
 from hypothesis import settings
 
+from tests.grpc_forks import disable_fork_support
 from tests.waiting import TIMEOUT_SCALE
 
 pytest_plugins = ["tests.selection", "tests.skips"]
@@ -17,6 +18,8 @@ SOAK_TIME_LIMIT_S = 3_600 * TIMEOUT_SCALE
 
 # Property tests are seeded and have no deadlines. `--hypothesis-profile default` tries new examples.
 settings.load_profile("ci")
+
+disable_fork_support()
 
 # Under nohup, the programs that tests start would inherit an ignored SIGHUP. A handler is not inherited.
 if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:

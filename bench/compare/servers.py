@@ -127,6 +127,9 @@ class Postgresql:
         assert process.wait() == 0, self._log.read_text()[-2_000:]
 
     def _start(self, command: list[str]) -> subprocess.Popen[bytes]:
+        if self._user is not None:
+            # Popen's `user` would run gRPC's fork handlers, which can abort the child; see tests/grpc_forks.py.
+            command = ["setpriv", f"--reuid={self._user}", *command]
         with self._log.open("ab") as log:
             return subprocess.Popen(
                 command,
@@ -135,7 +138,6 @@ class Postgresql:
                 stderr=subprocess.STDOUT,
                 cwd="/",
                 env={**os.environ, **self._programs.environment},
-                user=self._user,
                 # Keep Ctrl-C from reaching the server. The benchmark handles it, and stops the server itself.
                 start_new_session=True,
             )

@@ -1,0 +1,35 @@
+"""Processes that start programs as another user have no gRPC threads between the fork and the exec."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import grpc
+
+from tests.waiting import DEADLINE_S
+
+
+def threads_in_a_fork() -> int:
+    def report() -> None:
+        os.write(1, b"%d" % len([*Path("/proc/self/task").iterdir()]))
+
+    with grpc.insecure_channel("unix:unused"):
+        return int(subprocess.check_output(["true"], preexec_fn=report, timeout=DEADLINE_S))
+
+
+def test_a_fork_of_the_test_process_has_one_thread() -> None:
+    assert threads_in_a_fork() == 1
+
+
+def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
+    script = f"""if True:
+        from raftsched.cli.main import main
+        from raftsched.client import Worker
+        from {__name__} import threads_in_a_fork
+        Worker.run = lambda _: print(threads_in_a_fork())
+        main(["worker", "--shell"])
+    """
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
+    command, root = [sys.executable, "-c", script], Path(__file__).parents[2]
+    assert subprocess.check_output(command, env=environment, cwd=root, timeout=DEADLINE_S) == b"1\n"
