@@ -14,8 +14,8 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2
-from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2
+from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
+from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
 from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
@@ -34,7 +34,7 @@ from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, level_of
-from raftsched.store.executions.table import Executions
+from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
@@ -47,6 +47,7 @@ L = TypeVar("L", bound=Hashable)
 _WRITERS_OF_LEVEL: dict[int, tuple[type[Executions], type[Feed], type[NameWriter]]] = {
     levels.LEVEL_1: (ExecutionsOfLevel1, FeedOfLevel1, NameWriterOfLevel1),
     levels.LEVEL_2: (ExecutionsOfLevel2, FeedOfLevel2, NameWriter),
+    levels.LEVEL_3: (ExecutionsOfLevel3, FeedOfLevel3, NameWriter),
 }
 
 
@@ -133,10 +134,13 @@ class ApplyContext:
         # Code whose behaviour differs between levels checks this field; see model/levels.py.
         self.level = level
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
-        self.executions: Executions = executions(self.writer)
         self.feed: Feed = feed(self.writer, self.catalog)
         self.names: NameWriter = names(self.writer)
-        self.executions.on_transition = self.feed.executions
+        self.executions: Executions = executions(self.writer, self.feed)
+
+    def flush(self) -> None:
+        """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""
+        self.executions.flush()
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
         """Returns the ready queue for executions with this suspicion.

@@ -123,6 +123,7 @@ class Machine:
         self.rewind = context.rewind
         ready = context.ready.by_queue
         context.suspects.trim()
+        context.executions.cache.fit(context.queues.total_ready + context.state.leased)
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
@@ -226,6 +227,7 @@ class Machine:
                 result = request_ids.apply_once(command.once, apply, context, getattr(command, name))
             else:
                 result = apply(context, getattr(command, name))
+            context.flush()
         except _FATAL:
             raise
         except CORRUPTION_ERRORS as error:
@@ -234,6 +236,7 @@ class Machine:
             raise ImpossibleState(f"{name} found a row in {self._store.path} that it cannot read: {error!r}") from error
         except RaftschedError as error:
             result = Rejected(error)
+            context.flush()
         if command.request and is_refusal(result):
             context.refusals.remember(context.now_ms, command.origin, command.request)
         if context.is_own:
@@ -242,6 +245,7 @@ class Machine:
     def _advance_dependency_queue(self) -> None:
         try:
             work_queue.advance(self._context, _DEPENDENCY_WORK_HANDLERS)
+            self._context.flush()
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(
                 f"{self._store.path / 'data.mdb'} is corrupt: {error} in the dependency graph"

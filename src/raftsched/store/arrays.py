@@ -9,7 +9,8 @@ Replicas must agree to the byte on every platform and NumPy version. Array code 
 * A sort whose keys may be equal is stable.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -75,3 +76,42 @@ def last_positions(values: Ints) -> Ints:
     """Returns the position of the last occurrence of each distinct value, in ascending order of value."""
     order = values.argsort(kind="stable")[::-1]
     return order[run_starts(values[order])][::-1]
+
+
+def runs(values: Ints) -> Iterator[tuple[int, int]]:
+    """Yields (start, stop) for each run of equal values."""
+    return pairwise([*run_starts(values).tolist(), len(values)])
+
+
+def positions_by_value(values: Ints) -> Iterator[tuple[int, Ints]]:
+    """Yields each distinct value in ascending order, with the positions at which it occurs."""
+    order = values.argsort(kind="stable")
+    ordered = values[order]
+    for start, stop in runs(ordered):
+        yield ordered.item(start), order[start:stop]
+
+
+def counts_by_value(values: Ints) -> dict[int, int]:
+    """Returns how often each value occurs, in ascending order of value."""
+    if len(values) == 1:
+        return {values.item(): 1}
+    ordered = np.sort(values)
+    return {ordered.item(start): stop - start for start, stop in runs(ordered)}
+
+
+class Growing:
+    """An array to which numbers are appended in amortized constant time."""
+
+    def __init__(self, values: Ints) -> None:
+        # `values` is the part of `_space` that is in use.
+        self.values = self._space = values.astype(np.int64)
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def extend(self, more: Ints) -> None:
+        start, stop = len(self.values), len(self.values) + len(more)
+        if stop > len(self._space):
+            self._space = np.concatenate((self.values, np.empty(stop, np.int64)))
+        self._space[start:stop] = more
+        self.values = self._space[:stop]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import lmdb
 
@@ -124,6 +124,10 @@ class Tables:
     queue_history: lmdb._Database
     outputs: lmdb._Database
     progress: lmdb._Database
+    execution_blocks: lmdb._Database
+    block_references: lmdb._Database
+    execution_pointers: lmdb._Database
+    pointer_log: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:
@@ -152,6 +156,17 @@ class Reader(Protocol):
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None: ...
 
 
+class Reads(Reader, Protocol):
+    """A View or a Writer."""
+
+    # What the readers of one transaction have decoded and share, by its type.
+    shared: dict[type, Any]
+
+    def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
+
+    def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]: ...
+
+
 def level_of(reader: Reader) -> int:
     """Returns the level of the state that a view or the writer sees."""
     return level_of_format(int.from_bytes(reader.get(reader.tables.meta, meta_keys.META_FORMAT) or b""))
@@ -164,8 +179,13 @@ class View:
     """
 
     def __init__(
-        self, txn: lmdb.Transaction[bytes], tables: Tables, catch_up: Callable[[], None] = lambda: None
+        self,
+        txn: lmdb.Transaction[bytes],
+        tables: Tables,
+        catch_up: Callable[[], None] = lambda: None,
+        shared: dict[type, Any] | None = None,
     ) -> None:
+        self.shared = {} if shared is None else shared
         self.txn = txn
         self.tables = tables
         # Runs the callbacks of `Store.deferred` if this is a view of the write transaction, and does nothing otherwise.
@@ -248,6 +268,8 @@ class Store:
         self._write: lmdb.Transaction[bytes] | None = None
         # An ordered set of callbacks that each write the buffered changes of many commands, once, before the commit.
         self.deferred: dict[Callable[[], None], None] = {}
+        # `Reads.shared` of the write transaction. Whoever writes a table keeps its decoded form here up to date.
+        self.shared: dict[type, Any] = {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
@@ -297,6 +319,7 @@ class Store:
     def abort(self) -> None:
         """Discards the writes since the last commit."""
         self.deferred.clear()
+        self.shared.clear()
         if self._write is not None:
             self._write.abort()
             self._write = None

@@ -5,10 +5,14 @@ Rows and commands carry lists of ids in this form.
 
 import struct
 from array import array
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from operator import itemgetter
+from typing import TypeVar
 
 from raftsched.store.keys import ID_BYTES
+
+T = TypeVar("T")
 
 # Columns are split in batches of this many pieces, with a cached `struct` format. A format for the whole column would
 # differ for each length, and compiling it takes as long as the split itself.
@@ -57,3 +61,21 @@ def interleave(first: bytes, second: bytes) -> bytes:
 def pack_id_range(first: int, count: int) -> list[bytes]:
     """Returns the keys of `count` consecutive ids, starting at `first`."""
     return split_ids(struct.pack(f">{count}Q", *range(first, first + count)))
+
+
+def picked(values: Sequence[T], places: Sequence[int]) -> Sequence[T]:
+    """Returns the values at these positions, of which there must be at least one."""
+    return itemgetter(*places)(values) if len(places) > 1 else (values[places[0]],)
+
+
+def places_by(labels: Sequence[T]) -> Mapping[T, Sequence[int]]:
+    """Returns, for each distinct value in `labels`, the positions at which it occurs.
+
+    It is fastest when all are equal.
+    """
+    if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
+        return {labels[0]: range(len(labels))}
+    places: dict[T, list[int]] = {label: [] for label in dict.fromkeys(labels)}
+    for at, label in enumerate(labels):
+        places[label].append(at)
+    return places

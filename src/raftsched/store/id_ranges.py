@@ -58,3 +58,18 @@ def stretches(ids: Sequence[int], fewest: int) -> list[tuple[int, int]]:
         return [(0, len(ids))]
     follows = bytes(map(eq, map(sub, ids[1:], ids), repeat(1)))
     return [(found.start(), found.end() + 1) for found in re.finditer(b"\1{%d,}" % (fewest - 1), follows)]
+
+
+def ranges_in(ids: Iterable[int]) -> list[tuple[int, int]]:
+    """Returns (first, count) for each run of consecutive ids, in the given order."""
+    found: list[tuple[int, int]] = []
+    start = end = -1
+    for number in ids:
+        if number != end:
+            if end != start:
+                found.append((start, end - start))
+            start = number
+        end = number + 1
+    if end != start:
+        found.append((start, end - start))
+    return found

@@ -68,8 +68,7 @@ DUE_RETRY = b"\x03"
 DUE_KIND = slice(0, 1)
 DUE_COUNT = 1
 
-# execution_columns: (execution >> 6) -> the executions of that chunk that are stored as columns (executions/columns.py)
-# executions: execution -> row, for all other executions
+# The row of an execution. executions/blocks.py stores these rows, and earlier/executions.py those of levels 1 to 3.
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
 #   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the three flags below)
 #   25 payload_bytes u24 | 28 profile u32
@@ -127,9 +126,7 @@ _SESSION_OPEN, _SESSION_DRAINING = 1, 2
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
 
-# results: (execution, encoding u8) -> the result that its handler returned. An execution has at most one row.
-#   The encoding is a raftsched.v1.ResultEncoding. If it is unspecified, as always below level 4, the key is the
-#   execution alone, and an empty result has no row.
+# results: execution -> the result that its handler returned, unless that is empty. Only levels 1 to 3 write it.
 
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")

@@ -31,6 +31,7 @@ class Writer:
     def __init__(self, store: Store) -> None:
         self._store = store
         self.tables: Tables = store.tables
+        self.shared = store.shared
         # The byte that identifies each table in the digest.
         self._tags = {getattr(store.tables, name): bytes((number,)) for number, name in enumerate(TABLE_NAMES)}
         # The running hash of the writes since the last `take_digest`.
@@ -98,7 +99,7 @@ class Writer:
 
     def view(self) -> View:
         """Returns a view that includes the uncommitted writes."""
-        return View(self._store.write, self.tables, self._store.write_deferred)
+        return View(self._store.write, self.tables, self._store.write_deferred, self.shared)
 
     def defer(self, write: Callable[[], None]) -> None:
         """Schedules `write` to run once: before the next commit, or earlier if a reader calls `View.catch_up`.
@@ -121,6 +122,14 @@ class Writer:
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)
         self._hash.update(self._tags[table] + key + value)
+        self.written_rows += 1
+
+    def note(self, table: lmdb._Database, change: bytes) -> None:
+        """Adds the description of a change to the digest, in place of the large rows that `put_noted` then writes."""
+        self._count(table, b"~", b"", change)
+
+    def put_noted(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
+        self._store.write.put(key, value, db=table)
         self.written_rows += 1
 
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:

@@ -1,48 +1,113 @@
 """Applies Started, Ack and Release: a worker's reports that leased executions have started, succeeded or been returned.
 
 Each report carries the fencing token of its lease. If the token is no longer valid, the report is stale and changes
-nothing. Repeating a report is harmless. Executions that are in the same state are read, changed and stored together, as
-one `Group`. Reports of failures are applied in fail.py.
+nothing. Repeating a report is harmless. All executions of a command are read, changed and stored as one batch.
+Reports of failures are applied in fail.py.
 """
 
-from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, compress, repeat
-from operator import add, sub
+from collections.abc import Iterable, Sequence
+from operator import add
+
+import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
-from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import completions, lease_blocks, run_times
+from raftsched.state.rules.executions import completions, lease_blocks, reports, run_times
+from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.revoke import end_as_revoked
-from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
+from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED, is_in
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import Group
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command may report. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 20_000
 
 # A Started report for an execution in one of these states, under the same token, is not stale. It is a duplicate, or it
 # arrived after the Ack.
-_STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
-_PENDING = int(ExecutionState.PENDING)
-# What follows the execution in the key of a result, by encoding; see store/rows.py.
-_KEY_SUFFIXES = (b"", *(bytes((encoding,)) for encoding in range(1, 256)))
-
-# Applies a report to executions that share a status and have the right token. Returns False if that status makes the
-# report stale.
-Transition = Callable[[int, Sequence[Group]], bool]
+STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
+# The first byte of a stored result, by encoding; see store/executions/blocks.py.
+_ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
+    check_ack(context, command)
+    blocks = command.blocks[:]
+    leased, positions, stale = reports.match(
+        context, blocks, SUCCEED, lambda found: is_in(found, [ExecutionState.SUCCEEDED])
+    )
+    if leased:
+        started_ms, ended_ms = run_times.bounded_each(
+            context,
+            leased["leased_ms"],
+            arrays.unpack(b"".join([block.started_ms for block in blocks]))[positions],
+            arrays.unpack(b"".join([block.ended_ms for block in blocks]))[positions],
+        )
+        succeeded = leased.changed(status=ExecutionState.SUCCEEDED, started_ms=started_ms, ended_ms=ended_ms)
+        results = _stored_results(blocks)
+        context.executions.write(succeeded, results and id_columns.picked(results, positions.tolist()))
+        lease_blocks.end(context, leased)
+        event_counters.succeeded(context, succeeded)
+        completions.ended(context, succeeded, ExecutionState.SUCCEEDED)
+    event_counters.stale(context, stale)
+    return Acknowledged(stale)
+
+
+def _stored_results(blocks: Sequence[command_pb2.CompletedBlock]) -> list[bytes]:
+    """Returns the stored result of each reported execution, or nothing if no block has results."""
+    found: list[bytes] = []
+    for block in blocks if any(block.results for block in blocks) else ():
+        count = len(block.executions) // keys.ID_BYTES
+        encodings = map(_ENCODING_BYTES.__getitem__, block.result_encodings or bytes(count))
+        found += map(add, encodings, block.results[:]) if block.results else [b""] * count
+    return found
+
+
+def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
+    """Sets LEASED executions to RUNNING. Raises InvalidField."""
+    check_blocks(command.blocks)
+    check_time(command.started_ms, "started_ms")
+    leased, _, stale = reports.match(context, command.blocks, START, lambda found: is_in(found, STARTED_BEFORE))
+    if leased:
+        reported_ms = np.full(len(leased), command.started_ms, np.int64)
+        started_ms, _ = run_times.bounded_each(context, leased["leased_ms"], reported_ms, reported_ms)
+        context.executions.write(leased.changed(status=ExecutionState.RUNNING, started_ms=started_ms))
+    return Acknowledged(stale)
+
+
+def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
+    """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField."""
+    check_blocks(command.blocks)
+    leased, _, stale = reports.match(
+        context, command.blocks, RELEASE, lambda found: is_in(found, [ExecutionState.PENDING])
+    )
+    if leased:
+        release(context, leased)
+    return Acknowledged(stale)
+
+
+def release(context: ApplyContext, leased: ExecutionBatch) -> None:
+    """Makes unstarted executions PENDING again, or cancels those for which a cancel was requested."""
+    lease_blocks.end(context, leased)
+    is_cancelled = leased.causes & rows.CANCEL_REQUESTED != 0
+    if wanted := leased.where(~is_cancelled):
+        # An execution that has never failed, been snoozed or lost a lease looks as if it had not been leased.
+        has_history = wanted.has_tail | (wanted["failures"] | wanted["lost_leases"] != 0)
+        pending = wanted.changed(status=ExecutionState.PENDING, attempt=wanted["attempt"] * has_history)
+        context.executions.write(pending)
+        make_ready(context, pending)
+        start_deadline.watch_again(context, pending)
+    for execution_key, execution_row in leased.where(is_cancelled).items():
+        end_as_revoked(context, execution_key, execution_row)
+
+
+def check_ack(context: ApplyContext, command: command_pb2.Ack) -> None:
     has_encodings = context.level >= levels.LEVEL_4
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
@@ -55,105 +120,9 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
         if has_encodings and len(block.result_encodings) not in (0, len(block.results)):
             raise InvalidField("must be empty, or have one byte for each result", field=f"{field}.result_encodings")
     check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
-    stale: list[int] = []
-    for block in command.blocks:
-        positions = _BlockPositions(block.executions)
-        times = id_columns.interleave(block.started_ms, block.ended_ms)
-
-        def succeed(
-            status: int,
-            leased: Sequence[Group],
-            positions: _BlockPositions = positions,
-            times: bytes = times,
-            results: Sequence[bytes] = block.results,
-            encodings: bytes = block.result_encodings if has_encodings else b"",
-        ) -> bool:
-            after = SUCCEED.get(status)
-            if after is None:
-                return status == int(ExecutionState.SUCCEEDED)
-            leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
-            recorded = run_times.bounded_column(context, leased_ms, times)
-            ended = [one.with_status(after, positions.times_of(one, recorded)) for one in leased]
-            context.executions.put_groups(ended, ended_by_ms=context.now_ms)
-            _end_lease(context, leased)
-            if results:
-                _store_results(context, leased, positions, results[:], encodings)
-            event_counters.succeeded(context, ended)
-            completions.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
-            return True
-
-        _apply_report(context, block.token, positions, succeed, stale)
-    event_counters.stale(context, stale)
-    return Acknowledged(stale)
 
 
-def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
-    """Sets LEASED executions to RUNNING. Raises InvalidField."""
-    _check_blocks(command.blocks)
-    check_time(command.started_ms, "started_ms")
-
-    def start(status: int, leased: Sequence[Group]) -> bool:
-        after = START.get(status)
-        if after is None:
-            return status in _STARTED_BEFORE
-        leased_ms = keys.unpack_id(leased[0].state[columns.LEASED_MS])
-        started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
-        times = id_columns.pack_ids((started_ms, 0))
-        context.executions.put_groups([one.with_status(after, times) for one in leased])
-        return True
-
-    stale: list[int] = []
-    for block in command.blocks:
-        _apply_report(context, block.token, _BlockPositions(block.executions), start, stale)
-    return Acknowledged(stale)
-
-
-def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
-    """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField."""
-    _check_blocks(command.blocks)
-
-    def release(status: int, leased: Sequence[Group]) -> bool:
-        after = RELEASE.get(status)
-        if after is None:
-            return status == _PENDING
-        _end_lease(context, leased)
-        wanted = groups.segments(leased)
-        if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(leased)):
-            wanted = _without_cancel_requested(context, leased)
-        context.executions.put_groups([one.released(after) for one in wanted])
-        make_ready(context, wanted)
-        start_deadline.watch_again(context, wanted)
-        return True
-
-    stale: list[int] = []
-    for block in command.blocks:
-        _apply_report(context, block.token, _BlockPositions(block.executions), release, stale)
-    return Acknowledged(stale)
-
-
-def _without_cancel_requested(context: ApplyContext, leased: Sequence[Group]) -> list[Segment]:
-    """Cancels the executions for which a cancel was requested, and returns the others."""
-    kept = []
-    for execution_key, execution_row in zip(groups.numbers(leased), groups.rows_of(leased), strict=True):
-        if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-            end_as_revoked(context, execution_key, execution_row)
-        else:
-            kept.append(execution_key)
-    return context.executions.segments(columns.ranges(id_columns.unpack_ids(b"".join(kept))))
-
-
-def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
-    """Adds executions of one lease block, which have become PENDING again, to their ready queue."""
-    lanes: dict[bytes, list[int]] = {}
-    for one in segments:
-        for number, profile in enumerate(groups.profile_ids(one.head_column), one.first):
-            lane = context.catalog.profile(keys.pack_small_id(profile)).lane
-            lanes.setdefault(lane, []).append(number)
-    if segments:
-        context.ready_for(segments[0].suspicion).add(lanes)
-
-
-def _check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
+def check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
     total = 0
     for number, block in enumerate(blocks):
         check_column(block.executions, f"blocks[{number}].executions")
@@ -173,92 +142,6 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
         )
 
 
-def _store_results(
-    context: ApplyContext,
-    leased: Sequence[Group],
-    positions: "_BlockPositions",
-    results: Sequence[bytes],
-    encodings: bytes,
-) -> None:
-    """Stores the results of these executions. `results` and any `encodings` are parallel to the block."""
-    ids = _ids(leased)
-    row_keys: Iterable[bytes] = groups.numbers(leased)
-    results = has_row = positions.pick(ids, results)
-    if encodings:
-        if encodings.count(encodings[0]) == len(encodings):
-            suffixes: Sequence[bytes] = [_KEY_SUFFIXES[encodings[0]]] * len(ids)
-        else:
-            suffixes = positions.pick(ids, [_KEY_SUFFIXES[one] for one in encodings])
-        row_keys = map(add, row_keys, suffixes)
-        has_row = [result or suffix for result, suffix in zip(results, suffixes, strict=True)]
-    if kept := list(compress(results, has_row)):
-        context.writer.put_many(context.tables.results, list(compress(row_keys, has_row)), kept)
-
-
 def check_total(total: int) -> None:
     if total > MAX_EXECUTIONS:
         raise InvalidField(f"names {total} executions; at most {MAX_EXECUTIONS} fit in a command", field="blocks")
-
-
-class _BlockPositions:
-    """Maps each execution id of a block to its position. A repeated id keeps its first position."""
-
-    def __init__(self, executions: bytes) -> None:
-        self._positions: dict[int, int] = {}
-        # The distinct execution ids, in ascending order.
-        self.ids: Sequence[int]
-        if whole := columns.as_one_range(executions):
-            ((first, count),) = whole
-            self.ids = range(first, first + count)
-        else:
-            named = id_columns.unpack_ids(executions)
-            self._positions = dict(zip(reversed(named), reversed(range(len(named))), strict=True))
-            self.ids = sorted(self._positions)
-
-    def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
-        """Returns the values for these execution ids, from a list that is parallel to the block."""
-        return groups.picked(values, self._positions_of(ids))
-
-    def times_of(self, one: Group, times: bytes) -> bytes:
-        """Returns the group's start and end times.
-
-        `times` has a packed pair for each execution of the block, in order.
-        """
-        width = columns.TIMES_BYTES
-        if isinstance(one, Segment) and not self._positions:
-            start = one.first - self.ids[0]
-            return times[start * width : (start + one.count) * width]
-        return b"".join([times[at * width : (at + 1) * width] for at in self._positions_of(one.ids)])
-
-    def _positions_of(self, ids: Sequence[int]) -> Sequence[int]:
-        return list(map(self._positions.__getitem__, ids) if self._positions else map(sub, ids, repeat(self.ids[0])))
-
-
-def _apply_report(
-    context: ApplyContext, token: int, positions: _BlockPositions, transition: Transition, stale: list[int]
-) -> None:
-    """Calls the transition on the block's executions that have this token, once for each status and session.
-
-    Appends to `stale` the executions that the transition rejects, that have another token, or that do not exist.
-    """
-    found = context.executions.gather(positions.ids)
-    if groups.count(found) != len(positions.ids):
-        known = set(_ids(found))
-        stale += [number for number in positions.ids if number not in known]
-    wanted = keys.pack_id(token)
-    by_lease: dict[bytes, list[Group]] = {}
-    for whole in found:
-        for one in whole.by_lease():
-            by_lease.setdefault(one.state[columns.LEASE_AND_STATUS], []).append(one)
-    for leased in by_lease.values():
-        if leased[0].state[columns.TOKEN] != wanted or not transition(leased[0].status, leased):
-            stale += _ids(leased)
-
-
-def _ids(found: Iterable[Group]) -> list[int]:
-    return list(chain.from_iterable([one.ids for one in found]))
-
-
-def _end_lease(context: ApplyContext, leased: Sequence[Group]) -> None:
-    """Removes the executions from their lease block."""
-    lease_blocks.remove(context, leased[0].state[columns.LEASE], groups.ids(leased), leased)

@@ -6,6 +6,8 @@ a clock rewind, assigning new cron ticks to jobs, and data migrations after the 
 unrelated to the ticks of a schedule.
 """
 
+from dataclasses import replace
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
@@ -13,12 +15,14 @@ from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules.executions import failures, indexing, lease_blocks, namespace_lanes
+from raftsched.state.rules.executions import batch_failures, failures, indexing, lease_blocks, namespace_lanes
 from raftsched.state.rules.firing import backfill_steps
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.retention import compaction
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2
 
 # The most deadlines that one command processes. More would delay the commands behind it in the log.
@@ -48,6 +52,8 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
             times.append(start_ms)
+    if (compaction_ms := compaction.next_step_ms(context)) is not None:
+        times.append(compaction_ms)
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
@@ -70,6 +76,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     success while the cluster had no leader.
     """
     limit = min(command.limit, MAX_DEADLINES)
+    compaction.step_if_due(context)
     budget = Budget(context.writer)
     if context.now_ms >= context.state.session_floor_ms:
         for key in _expired(context, keys.SESSION_EXPIRY, limit):
@@ -129,10 +136,16 @@ def _expire_run_timeout(context: ApplyContext, key: bytes) -> None:
         return
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
-    for execution_key, execution_row in over:
-        started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
-        failure = failures.Failure(started_ms, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-        failures.fail(context, execution_key, execution_row, failure)
+    failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
+    if context.level >= levels.LEVEL_4:
+        ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
+        batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
+        # Few rows are written for a whole block, but each execution counts against the command's budget.
+        context.writer.written_rows += len(over)
+    else:
+        for execution_key, execution_row in over:
+            started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
+            failures.fail(context, execution_key, execution_row, replace(failure, started_ms=started_ms))
     executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
 

@@ -16,8 +16,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
-from raftsched.store import keys
-from raftsched.store.earlier import columns as execution_columns
+from raftsched.store import arrays, keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
 
@@ -174,10 +173,6 @@ def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:
 
 def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:
     """Returns the fencing token, by execution id, of each given execution that is LEASED or RUNNING."""
-    tokens: dict[int, int] = {}
-    # MAX_ID is filtered out: no execution has that id, and the end of a range that included it would overflow.
-    ranges = execution_columns.ranges(sorted(execution for execution in executions if execution < keys.MAX_ID))
-    for one in context.executions.find(ranges):
-        if one.status in _LEASED_STATES:
-            tokens |= dict.fromkeys(range(one.first, one.end), keys.unpack_id(one.state[execution_columns.TOKEN]))
-    return tokens
+    found, _ = context.executions.find(arrays.unpack(b"".join(map(keys.pack_id, executions))))
+    each = zip(found.ids.tolist(), found["token"].tolist(), found["status"].tolist(), strict=True)
+    return {execution: token for execution, token, status in each if status in _LEASED_STATES}

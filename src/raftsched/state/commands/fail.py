@@ -1,32 +1,121 @@
 """Applies Fail, a worker's report that attempts have failed or were snoozed by their handlers.
 
-Executions of one lease that failed in the same way arrive together as a FailedBlock, and take a fast path
-(failed_blocks.py). The others are processed one by one. A report whose fencing token is no longer valid is stale, and
-changes nothing.
+Executions of one lease that failed in the same way arrive together as a FailedBlock, and the others are listed one by
+one. All of them are applied as one batch. A report whose fencing token is no longer valid is stale, and changes
+nothing.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
-from raftsched.state.commands.acknowledge import apply_release, check_total
+from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times
-from raftsched.state.rules.executions.failed_blocks import fail_block
-from raftsched.state.rules.executions.transitions import FAIL, RELEASE
+from raftsched.state.rules.executions import (
+    batch_failures,
+    failures,
+    lease_blocks,
+    missing_handlers,
+    reports,
+    run_times,
+)
+from raftsched.state.rules.executions.transitions import FAIL, RELEASE, is_in
 from raftsched.state.rules.metrics import event_counters
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys
+from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions import similar_texts
+from raftsched.store.executions.batch import ExecutionBatch
 
-_STATUS = rows.EXECUTION_STATUS
+
+class _Report:
+    """The failures of a command as columns. All lists but `blocks` have an item for each reported execution."""
+
+    def __init__(self, command: command_pb2.Fail) -> None:
+        self.blocks: list[reports.ReportedBlock] = list(command.blocks)
+        self.started_ms: list[int] = []
+        self.ended_ms: list[int] = []
+        self.errors: list[bytes] = []
+        self.kinds: list[failures.Failure] = []
+        self.snoozes: list[bool] = []
+        for block in command.blocks:
+            self.started_ms += id_columns.unpack_ids(block.started_ms)
+            self.ended_ms += id_columns.unpack_ids(block.ended_ms)
+            count = len(block.executions) // keys.ID_BYTES
+            self.errors += map(similar_texts.Texts(block.errors).text, range(count))
+            self.kinds += [_kind_of(block)] * count
+            self.snoozes += [False] * count
+        for one in command.failures:
+            self.blocks.append(command_pb2.LeasedBlock(token=one.token, executions=keys.pack_id(one.execution)))
+            self.started_ms.append(one.started_ms)
+            self.ended_ms.append(one.ended_ms)
+            self.errors.append(one.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode())
+            self.kinds.append(_kind_of(one))
+            self.snoozes.append(one.snooze)
+
+
+def _kind_of(reported: command_pb2.FailedExecution | command_pb2.FailedBlock) -> failures.Failure:
+    return failures.Failure(0, 0, "", reported.permanent, tuple(reported.error_classes), reported.retry_after_ms)
 
 
 def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged:
     """Records the failures, and returns the executions whose reports were stale. Raises InvalidField."""
-    blocks = command.blocks if context.level >= levels.LEVEL_2 else ()
+    check_fail(command, command.blocks)
+    report = _Report(command)
+    leased, positions, stale = reports.match(context, report.blocks, FAIL, _have_failed_already)
+    if any(HANDLER_MISSING_CLASS in kind.classes for kind in report.kinds):
+        is_kept = ~_release_missing_handlers(context, leased, [report.kinds[at] for at in positions.tolist()])
+        leased, positions = leased.where(is_kept), positions[is_kept]
+    if leased:
+        _end_attempts(context, leased, report, positions)
+    event_counters.stale(context, stale)
+    return Acknowledged(stale)
+
+
+def _have_failed_already(found: ExecutionBatch) -> Mask:
+    return np.array(list(map(failures.failed_already, found.rows())), np.bool_)
+
+
+def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:
+    lease_blocks.end(context, leased)
+    started_ms, ended_ms = run_times.bounded_each(
+        context, leased["leased_ms"], arrays.ints(report.started_ms)[positions], arrays.ints(report.ended_ms)[positions]
+    )
+    is_snooze = np.array(report.snoozes)[positions]
+    for at in is_snooze.nonzero()[0].tolist():
+        kind, error = report.kinds[positions[at]], report.errors[positions[at]].decode()
+        snooze = replace(kind, started_ms=started_ms.item(at), ended_ms=ended_ms.item(at), error=error)
+        failures.snooze(context, keys.pack_id(leased.ids.item(at)), leased.row(at), snooze)
+    if failed := positions[~is_snooze].tolist():
+        ended = leased.changed(started_ms=started_ms, ended_ms=ended_ms).where(~is_snooze)
+        batch_failures.fail(
+            context, ended, id_columns.picked(report.errors, failed), id_columns.picked(report.kinds, failed)
+        )
+
+
+def _release_missing_handlers(context: ApplyContext, leased: ExecutionBatch, kinds: Sequence[failures.Failure]) -> Mask:
+    """Releases the executions that a worker failed only because it lacks their handler, and returns which they are.
+
+    Workers of release 0.1.0 do not declare their handlers, so they can be leased work that they cannot run. Releasing
+    the execution lets another worker take it without using up an attempt.
+    """
+    is_refused = np.array([HANDLER_MISSING_CLASS in kind.classes for kind in kinds], np.bool_) & is_in(leased, RELEASE)
+    for session in arrays.distinct(leased["session"][is_refused]).tolist():
+        is_own = is_refused & (leased["session"] == session)
+        found = context.catalog.columns(leased["profile"][is_own]).counts
+        is_refused[is_own] = missing_handlers.remember(context, session, (traits.source.handler for traits in found))
+    if refused := leased.where(is_refused):
+        release(context, refused)
+    return is_refused
+
+
+def check_fail(command: command_pb2.Fail, blocks: Sequence[command_pb2.FailedBlock]) -> None:
+    """Checks the command's single failures, and these of its blocks. Raises InvalidField."""
     check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
     for position, block in enumerate(blocks):
         _check_block(block, f"blocks[{position}]")
@@ -34,86 +123,6 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
         check_time(failure.started_ms, f"failures[{position}].started_ms")
         check_time(failure.ended_ms, f"failures[{position}].ended_ms")
         _check_failure(failure, f"failures[{position}]")
-    singly = list(command.failures)
-    for block in blocks:
-        if left := fail_block(context, block):
-            singly += _failures_at(block, left)
-    return _fail_singly(context, singly)
-
-
-def _failures_at(block: command_pb2.FailedBlock, positions: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
-    """Yields the failures at these positions of the block as individual messages."""
-    asked, started_ms, ended_ms = map(id_columns.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
-    errors = similar_texts.Texts(block.errors)
-    for at in positions:
-        yield command_pb2.FailedExecution(
-            token=block.token,
-            execution=asked[at],
-            started_ms=started_ms[at],
-            ended_ms=ended_ms[at],
-            error=errors.text(at).decode(),
-            permanent=block.permanent,
-            error_classes=block.error_classes,
-            retry_after_ms=block.retry_after_ms,
-        )
-
-
-def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExecution]) -> Acknowledged:
-    asked = [keys.pack_id(failure.execution) for failure in reported]
-    found = dict(context.executions.get_many(asked))
-    # The failures are grouped by lease block, so that each block's row is rewritten only once.
-    accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
-    stale: list[int] = []
-    for execution_key, failure in zip(asked, reported, strict=True):
-        execution_row = found.get(execution_key)
-        if execution_row is None or execution_row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
-            stale.append(failure.execution)
-        elif execution_row[_STATUS] in FAIL:
-            accepted.setdefault(execution_row[rows.EXECUTION_LEASE], {}).setdefault(execution_key, failure)
-        elif not failures.failed_already(execution_row):
-            stale.append(failure.execution)
-    for lease, of_block in accepted.items():
-        for execution_key in _release_missing_handlers(context, lease, of_block, found):
-            del of_block[execution_key]
-        if of_block:
-            lease_blocks.remove(context, lease, b"".join(of_block))
-        for execution_key, failure in of_block.items():
-            leased_ms = rows.number_at(found[execution_key], rows.EXECUTION_LEASED_MS)
-            ended = failures.Failure(
-                *run_times.bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
-                failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
-                permanent=failure.permanent,
-                classes=failure.error_classes,
-                retry_after_ms=failure.retry_after_ms,
-            )
-            end = failures.snooze if failure.snooze else failures.fail
-            end(context, execution_key, found[execution_key], ended)
-    event_counters.stale(context, stale)
-    return Acknowledged(stale)
-
-
-def _release_missing_handlers(
-    context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
-) -> list[bytes]:
-    """Releases the executions that a worker failed only because it lacks their handler, and returns their keys.
-
-    Workers of release 0.1.0 do not declare their handlers, so they can be leased work that they cannot run. Releasing
-    the execution lets another worker take it without using up an attempt.
-    """
-    refused = [
-        execution_key
-        for execution_key, failure in failed.items()
-        if HANDLER_MISSING_CLASS in failure.error_classes and found[execution_key][_STATUS] in RELEASE
-    ]
-    if not refused or context.level < levels.LEVEL_2:
-        return []
-    session, token = keys.unpack_pair(lease)
-    profiles = (context.catalog.profile(found[execution_key][rows.EXECUTION_PROFILE]) for execution_key in refused)
-    if not missing_handlers.remember(context, session, (profile.message.handler for profile in profiles)):
-        return []
-    block = command_pb2.LeasedBlock(token=token, executions=b"".join(refused))
-    apply_release(context, command_pb2.Release(blocks=[block]))
-    return refused
 
 
 def _check_failure(failure: command_pb2.FailedExecution | command_pb2.FailedBlock, field: str) -> None:

@@ -20,6 +20,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
@@ -32,6 +33,7 @@ from raftsched.state.rules.firing.fire_batch import Batch, DueJobs, select_batch
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier.groups import as_batch
 from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
@@ -111,7 +113,9 @@ def fire_with(
     # The jobs that fired as one batch already have their execution ids, so that batch had to be written first. Handling
     # the retries and the jobs that fire singly may create further executions, which take the following ids.
     if taken.retries:
-        make_retries_ready(context, taken.retries)
+        (make_retries_ready if context.level >= levels.LEVEL_4 else earlier_retries.make_retries_ready)(
+            context, taken.retries
+        )
     left = _fire_singly(context, batch.singly) if batch.singly else 0
     if (batch.due_jobs or batch.singly) and not more:
         due_ms = due.next_due_ms(context, shards)
@@ -387,7 +391,10 @@ def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch:
 def _write(context: ApplyContext, batch: Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
-        context.executions.put_groups(batch.executions, are_new=True)
+        if context.level >= levels.LEVEL_4:
+            context.executions.append(as_batch(batch.executions))
+        else:
+            context.executions.earlier.put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:

@@ -5,9 +5,9 @@ ends executions that may no longer start, and writes the lease. Suspects, which 
 crashed repeatedly, come from separate ready queues, so that a worker gets only a few of them at once.
 """
 
-from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from itertools import accumulate, chain
+
+import numpy as np
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
@@ -19,21 +19,19 @@ from raftsched.state.results import Leased
 from raftsched.state.rules import traces
 from raftsched.state.rules.dependencies import upstreams
 from raftsched.state.rules.executions import failures, lease_blocks, notes
-from raftsched.state.rules.executions.transitions import LEASE
+from raftsched.state.rules.executions.transitions import LEASE, is_in
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
 from raftsched.state.scheduler.ready import ReadyLanes
-from raftsched.store import id_columns, rows
-from raftsched.store.earlier import groups
-from raftsched.store.earlier.groups import Group
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 
 # The most executions that one command leases. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 2_000
 
-_PENDING = int(ExecutionState.PENDING)
-_LEASED = LEASE[_PENDING]
 # A filter for executions that were taken from the ready queue. It gets their keys and rows, ends the executions that
 # may no longer start, and returns the keys and rows of the others.
 Check = Callable[[ApplyContext, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
@@ -44,45 +42,42 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
 
     It is also empty on every node but the proposer, which alone sends the block to the worker.
     """
-    nothing = Leased(command.session, context.token, (), (), (), (), ())
     if command.session not in context.sessions:
-        return nothing
+        return nothing(context, command.session)
+    queues, budget = asked_queues(context, command), Budget(context.writer)
+    for ready, max_size in sources(context, command.session):
+        # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
+        # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
+        # execution would otherwise cost a whole command.
+        while not budget.is_spent and (found := _take(context, command, ready, queues, min(command.limit, max_size))):
+            if taken := _startable(context, found):
+                context.executions.write(_leased(context, command.session, taken))
+                return grant(context, command.session, taken)
+    return nothing(context, command.session)
+
+
+def nothing(context: ApplyContext, session: int) -> Leased:
+    return Leased(session, context.token, (), (), (), (), ())
+
+
+def asked_queues(context: ApplyContext, command: command_pb2.Lease) -> list[int]:
+    """Returns the ids of the command's queues that exist and are not paused, in order."""
     names = [name for name in command.queues[:SESSION_QUEUES_MAX] if name not in context.queues.pauses]
-    queues = map(context.catalog.find_queue, names)
-    asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
-    budget = Budget(context.writer)
-    context.executions.begin_lease()
-    taken: list[Group] = []
-    for ready, max_size in _sources(context, command.session):
-        while not taken and not budget.is_spent:
-            found = _take(context, command, ready, asked, min(command.limit, max_size))
-            if not found:
-                break
-            # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
-            # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each
-            # ended execution would otherwise cost a whole command.
-            taken = _startable(context, found)
-    if not taken:
-        return nothing
-    _write(context, command.session, taken)
-    if not context.is_own:
-        return nothing
-    event_counters.leased(context, taken)
-    return _build_result(context, command.session, taken)
+    return list(dict.fromkeys(queue for queue in map(context.catalog.find_queue, names) if queue is not None))
 
 
 def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
     """Returns when to propose a Lease for this session and queue: 0 for now, None if no time is known."""
     if session not in context.sessions:
         return None
-    offered = [ready for ready, _ in _sources(context, session)]
+    offered = [ready for ready, _ in sources(context, session)]
     if context.suspects.is_reserved_for_suspect(session, context.now_ms):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
     times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
-def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
+def sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
     """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size.
 
     There are none while the session has leased a suspect that must run alone on its worker.
@@ -93,78 +88,71 @@ def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]
     return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
-def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
-    """Returns the executions that may still start, and ends the others.
+def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
+    """Returns the checks that these executions need, which are usually none.
 
     An execution may not start if its job was cancelled, or if it has exceeded the job's `start_deadline` or
     `max_elapsed` (the limit on the total time of its attempts and retries).
     """
-    if context.cancelling:
-        taken = _filter(context, taken, _without_cancelled)
-    found = context.catalog.traits(groups.count_by_profile(taken))
+    found = context.catalog.columns(taken["profile"]).counts
+    checks: list[Check] = [_without_cancelled] if context.cancelling else []
     if any(traits.max_elapsed_ms for traits in found):
-        taken = _filter(context, taken, failures.without_late)
+        checks.append(failures.without_late)
     if any(traits.start_deadline_ms for traits in found):
-        taken = _filter(context, taken, start_deadline.without_expired)
+        checks.append(start_deadline.without_expired)
+    return checks
+
+
+def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
+    """Returns the executions that may still start, and ends the others."""
+    for check in checks_for(context, taken):
+        kept, _ = check(context, taken.execution_keys(), taken.rows())
+        if len(kept) < len(taken):
+            taken = _fetch(context, arrays.unpack(b"".join(kept)))
     return taken
 
 
 def _take(
     context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
-) -> list[Group]:
+) -> ExecutionBatch:
     """Takes up to `limit` executions from the ready queue, or fewer if their payloads are too large."""
     handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.ids())
-    if _count_fitting(context, found, payload_bytes_limit) < groups.count(found):
+    if count_fitting(context, found, payload_bytes_limit) < len(found):
         # Not all executions fit, so their payloads are summed again in round-robin order of the tenants. Filling the
         # block in order of age would make the tenant with the newest executions wait until all others had none left.
-        fitting = _count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
+        fitting = count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
         # The selection is repeated with the smaller size, so that every tenant gets its fair part of the block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
-        selection.cut(_count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit))
+        selection.cut(count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit))
         found = _fetch(context, selection.ids())
     ready.take(selection)
     return found
 
 
-def _fetch(context: ApplyContext, selected: Sequence[int]) -> list[Group]:
-    found = list(context.executions.gather(selected, to_lease=True))
-    if groups.count(found) != len(selected):
-        raise ImpossibleState("an execution is in the ready queue though it does not exist")
-    if any(one.status != _PENDING for one in found):
+def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:
+    found = context.executions.read(arrays.ints(selected))
+    if not arrays.all_true(is_in(found, LEASE)):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 
 
-def _count_fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
+def count_fitting(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> int:
     """Returns how many executions, from the first on, fit into one block.
 
     The block's message carries each execution's payload and, for a dependent job, the outcomes of its upstreams.
     """
-    fitting = groups.count(found)
-    counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
-    if counts:
-        fitting = _count_within(upstreams.MAX_AT_ONCE, counts)
-    if payload_bytes_limit and (counts or groups.have_payloads(found)):
-        sizes = groups.payload_sizes(found)
-        if counts:
-            sizes = [size + upstreams.BYTES_EACH * count for size, count in zip(sizes, counts, strict=True)]
-        fitting = min(fitting, _count_within(payload_bytes_limit, sizes))
-    return fitting
+    fitting, sizes = len(found), found.payload_bytes
+    if upstreams.any_depends(context, found):
+        counts = arrays.ints(upstreams.count_each(context, found))
+        fitting, sizes = _count_within(upstreams.MAX_AT_ONCE, counts), sizes + upstreams.BYTES_EACH * counts
+    return min(fitting, _count_within(payload_bytes_limit, sizes)) if payload_bytes_limit else fitting
 
 
-def _count_within(limit: int, sizes: Sequence[int]) -> int:
+def _count_within(limit: int, sizes: Ints) -> int:
     """Returns how many leading sizes fit within the limit. The first always fits, or it could never be leased."""
-    return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
-
-
-def _filter(context: ApplyContext, taken: Sequence[Group], check: Check) -> list[Group]:
-    execution_keys, execution_rows = groups.numbers(taken), groups.rows_of(taken)
-    kept, _ = check(context, execution_keys, execution_rows)
-    if len(kept) == len(execution_keys):
-        return list(taken)
-    return _fetch(context, id_columns.unpack_ids(b"".join(kept)))
+    return int(np.count_nonzero(sizes.cumsum() <= limit)) or 1
 
 
 def _without_cancelled(
@@ -180,44 +168,46 @@ def _without_cancelled(
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
-def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
-    lease = id_columns.pack_ids((session, context.token, context.now_ms)) + _LEASED
-    context.executions.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
-    lease_blocks.add(context, session, groups.ids(taken), groups.count_by_profile(taken))
-    context.suspects.count_leased(session, taken[0].suspicion, groups.count(taken))
+def _leased(context: ApplyContext, session: int, taken: ExecutionBatch) -> ExecutionBatch:
+    """Returns the executions as they are at the start of their next attempt."""
+    return taken.changed(
+        status=ExecutionState.LEASED,
+        attempt=taken["failures"] + 1,
+        session=session,
+        token=context.token,
+        leased_ms=context.now_ms,
+        started_ms=0,
+        ended_ms=0,
+    )
 
 
-def _build_result(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
-    """Builds the result that is sent to the worker."""
-    heads = groups.head_column(taken)
-    failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]
-    depends = upstreams.any_depends(context, taken)
-    executions = id_columns.unpack_ids(groups.ids(taken))
+def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
+    """Stores the lease block, and builds the result for the worker. `taken` has the records from before the lease."""
+    lease_blocks.add(context, session, taken)
+    context.suspects.count_leased(session, taken.first("suspicion"), len(taken))
+    if not context.is_own:
+        return nothing(context, session)
+    event_counters.leased(context, taken)
+    executions, profiles = tuple(taken.ids.tolist()), tuple(taken["profile"].tolist())
     return Leased(
         session=session,
         token=context.token,
         executions=executions,
-        jobs=id_columns.unpack_ids(groups.jobs(taken)),
-        scheduled_for_ms=groups.scheduled_times_ms(heads),
-        attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
-        profiles=groups.profile_ids(heads),
-        kinds=context.catalog.kinds(groups.count_by_profile(taken)),
+        jobs=tuple(taken["job"].tolist()),
+        scheduled_for_ms=tuple(taken["scheduled_for_ms"].tolist()),
+        attempts=(taken["failures"] + 1).tolist(),
+        profiles=profiles,
+        kinds=context.catalog.kinds(dict.fromkeys(profiles)),
         traces=traces.of_block(context, taken),
         progress=notes.progress_of(context, executions),
-        payloads=_payloads(context, taken) if groups.have_payloads(taken) else (),
-        upstreams=upstreams.of_executions(context, taken) if depends else (),
+        payloads=_payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else (),
+        upstreams=upstreams.of_executions(context, taken) if upstreams.any_depends(context, taken) else (),
     )
 
 
-def _payloads(context: ApplyContext, taken: Sequence[Group]) -> list[bytes]:
-    job_keys = id_columns.split_ids(groups.jobs(taken))
-    payloads = [payload or b"" for payload in context.writer.get_each(context.tables.payloads, job_keys)]
-    own = [at for at, cause in enumerate(groups.causes(taken)) if cause & rows.OWN_PAYLOAD]
-    if own:
-        execution_keys = groups.numbers(taken)
-        by_execution = dict(
-            context.writer.get_many(context.tables.execution_payloads, [execution_keys[at] for at in own])
-        )
-        for at in own:
-            payloads[at] = by_execution[execution_keys[at]]
+def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
+    writer, tables = context.writer, context.tables
+    payloads = [payload or b"" for payload in writer.get_each(tables.payloads, taken.job_keys())]
+    for at in (taken.causes & rows.OWN_PAYLOAD).nonzero()[0].tolist():
+        (payloads[at],) = writer.get_all(tables.execution_payloads, [keys.pack_id(taken.ids.item(at))])
     return payloads

@@ -119,7 +119,7 @@ def pause_on_failures(context: ApplyContext, ended: EndedExecutions, status: Exe
     """
     if status == ExecutionState.CANCELLED:
         return
-    if not any(traits.pause_after_failures for traits in context.catalog.traits(ended.profile_counts)):
+    if not any(traits.pause_after_failures for traits in ended.traits):
         return
     asking = {key for key in ended.profiles if context.catalog.profile(key).pause_after_failures}
     for _, execution_row in ended.items:

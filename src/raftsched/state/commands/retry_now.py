@@ -1,5 +1,7 @@
 """Applies RetryNow, which ends the backoff or snooze of executions and makes them ready at once."""
 
+from collections.abc import Callable, Sequence
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
@@ -25,7 +27,11 @@ _NOT_WAITING_REASON = {
 }
 
 
-def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Retried:
+def apply_retry_now(
+    context: ApplyContext,
+    command: command_pb2.RetryNow,
+    make_ready: Callable[[ApplyContext, Sequence[int]], None] = retries.make_retries_ready,
+) -> Retried:
     """Retries one execution, or all of a job's executions that wait for a retry.
 
     A repeated idempotency key returns the first result. Raises InvalidField, ExecutionNotFound, JobNotFound or
@@ -45,7 +51,7 @@ def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Ret
     for execution_key, execution_row in waiting:
         retries.leave_backoff(context, execution_key, execution_row)
     executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
-    retries.make_retries_ready(context, executions)
+    make_ready(context, executions)
     if command.key:
         idempotency_keys.put(context, remembered, id_columns.pack_ids(executions))
     return Retried(executions)

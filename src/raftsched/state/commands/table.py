@@ -7,6 +7,7 @@ here.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from raftsched.model import levels
@@ -56,6 +57,10 @@ from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier import acknowledge as earlier_acknowledge
+from raftsched.state.earlier import fail as earlier_fail
+from raftsched.state.earlier import lease as earlier_lease
+from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -96,11 +101,11 @@ _APPLY: dict[str, _Apply] = {
     "open_session": apply_open_session,
     "close_session": apply_close_session,
     "renew": apply_renew,
-    "lease": apply_lease,
-    "release": apply_release,
-    "started": apply_started,
-    "ack": apply_ack,
-    "fail": apply_fail,
+    "lease": earlier_lease.apply_lease,
+    "release": earlier_acknowledge.apply_release,
+    "started": earlier_acknowledge.apply_started,
+    "ack": earlier_acknowledge.apply_ack,
+    "fail": earlier_fail.apply_fail,
     "reclaim": retention.apply_reclaim,
     "claim_key": dedup.apply_claim_key,
     "complete_key": dedup.apply_complete_key,
@@ -136,7 +141,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_3: {
         "fire": apply_fire,
         "ensure": ensure.apply_ensure,
-        "retry_now": apply_retry_now,
+        "retry_now": partial(apply_retry_now, make_ready=earlier_retries.make_retries_ready),
         "keep_notes": apply_keep_notes,
         "suppress_jobs": ensure.apply_suppress_jobs,
         "record_timings": apply_record_timings,
@@ -146,6 +151,12 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
     levels.LEVEL_4: {
         "restrict_session": apply_restrict_session,
+        "lease": apply_lease,
+        "release": apply_release,
+        "started": apply_started,
+        "ack": apply_ack,
+        "fail": apply_fail,
+        "retry_now": apply_retry_now,
     },
 }
 # The callbacks that are notified when executions finish, in this order.

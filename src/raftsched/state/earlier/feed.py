@@ -1,4 +1,4 @@
-"""Writes the change feed, the log of events that clients can watch, as cluster levels 1 and 2 do.
+"""Writes the change feed, the log of events that clients can watch, as cluster levels 1 to 3 do.
 
 The feed has one row per log entry. A row consists of *sections*, each with the events of one type. An event's *source*
 is the namespace, queue and handler that it belongs to.
@@ -6,40 +6,48 @@ is the namespace, queue and handler that it belongs to.
 
 from collections.abc import Iterable, Sequence
 
-from raftsched.state.memory.feed import Change, Feed, MixedChange
-from raftsched.store.earlier import groups
-from raftsched.store.earlier.groups import Group
+from raftsched.state.memory.feed import Feed
+from raftsched.store.earlier.groups import Group, as_batch, profile_ids
 from raftsched.store.records.feed_rows import Source
 
 
-class FeedOfLevel2(Feed):
-    """Writes a separate section for each source. Only from level 3 on can one section mix several sources."""
+class FeedOfLevel3(Feed):
+    """Writes a mixed section for each group that has several sources, and merges the other groups by source."""
 
-    def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
-        found: dict[Source, dict[int, list[Change]]] = {}
-        common = (
-            {traits.source for traits in self._catalog.traits(groups.count_by_profile(changed))}
-            if changed[1:]
-            else set()
-        )
+    has_mixed_sections = True
+
+    def groups(self, changed: Sequence[Group]) -> None:
+        """Records the change of each execution into its current status."""
+        found: dict[Source, dict[int, list[tuple[bytes, bytes]]]] = {}
         for one in changed:
-            each = self._catalog.traits_of(groups.profile_ids(one.heads)) if len(common) != 1 else []
-            its_type, (source, *others) = event_type or one.status, {traits.source for traits in set(each)} or common
-            whole = Change(its_type, source, executions=[(one, range(one.count))], job_columns=[one.jobs])
-            for part in MixedChange(its_type, one, each).by_source() if others else [whole]:
-                found.setdefault(part.source, {}).setdefault(its_type, []).append(part)
+            sources = [traits.source for traits in self._catalog.traits_of(profile_ids(one.heads))]
+            if len(set(sources)) == 1:
+                found.setdefault(sources[0], {}).setdefault(one.status, []).extend(one.items())
+            elif self.has_mixed_sections:
+                self.executions(one.status, as_batch([one]))
+            else:
+                for source, item in zip(sources, one.items(), strict=True):
+                    found.setdefault(source, {}).setdefault(one.status, []).append(item)
         for source, by_type in found.items():
-            for its_type, parts in by_type.items():
-                change = self._change(its_type, source)
-                for part in parts:
-                    change.executions += part.executions
-                    change.job_columns += part.job_columns
+            for event_type, items in by_type.items():
+                change = self._change(event_type, source)
+                change.execution_keys += [execution_key for execution_key, _ in items]
+                change.execution_rows += [execution_row for _, execution_row in items]
 
 
-class FeedOfLevel1(Feed):
+class FeedOfLevel2(FeedOfLevel3):
+    """Writes a separate section for each source."""
+
+    has_mixed_sections = False
+
+
+class FeedOfLevel1(FeedOfLevel3):
     """Records nothing, because level 1 has no change feed."""
 
-    def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
+    def groups(self, changed: Sequence[Group]) -> None:
+        pass
+
+    def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
         pass
 
     def job(self, event_type: int, job_key: bytes, job_row: bytes, skip_reason: int = 0) -> None:

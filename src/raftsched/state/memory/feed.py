@@ -6,16 +6,14 @@ layout.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.profile_columns import Traits
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import Group
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.records import feed_rows
 from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, Source
 from raftsched.store.writer import Writer
@@ -28,80 +26,71 @@ KEEP_BYTES = 32 << 20
 _ROW_OVERHEAD_BYTES = 24
 
 
-@dataclass(slots=True)
 class Change:
-    """A section that is still being collected. It has either `job_keys` or `executions`. `type` is an EventType."""
+    """Events of one type, an EventType, that were recorded one by one: for jobs, for executions or for an alert."""
 
-    type: int
-    source: Source
-    skip_reason: int = 0
-    job_keys: list[bytes] = field(default_factory=list)
-    # Groups of executions (store/earlier/groups.py), each with the positions within it of the executions that belong
-    # to this change.
-    executions: list[tuple[Group, Sequence[int]]] = field(default_factory=list)
-    # The job ids of those executions, packed, with one item for each group.
-    job_columns: list[bytes] = field(default_factory=list)
-    alert: bytes = b""
+    def __init__(self, event_type: int, source: Source, skip_reason: int = 0, alert: bytes = b"") -> None:
+        self.type, self.source, self.skip_reason, self.alert = event_type, source, skip_reason, alert
+        # The changed jobs. Empty for events of executions.
+        self.job_keys: list[bytes] = []
+        # The changed executions, with their rows from after the change.
+        self.execution_keys: list[bytes] = []
+        self.execution_rows: list[bytes] = []
 
     @property
-    def jobs(self) -> bytes:
-        """The packed ids of the changed jobs, or of the changed executions' jobs."""
-        return b"".join(self.job_keys or self.job_columns)
+    def executions(self) -> ExecutionBatch:
+        return ExecutionBatch.of_rows(self.execution_keys, self.execution_rows)
 
-    def by_source(self) -> "list[Change]":
+    def fired_or_due_ms(self) -> int:
+        """Returns a time before which none of the executions had fired or was due."""
+        return 0
+
+    def by_source(self) -> Sequence["Change"]:
+        """Splits the change into changes whose `source` is that of all their events."""
         return [self]
 
-    def segments(self) -> Iterator[Segment]:
-        """Yields the executions in the state that they had after this change."""
-        for one, places in self.executions:
-            if isinstance(one, Segment):
-                yield from (one.part(one.first + at, one.first + at + count) for at, count in columns.ranges(places))
-            else:
-                yield from one.some(places).segments()
-
-    def section(self) -> Section:
-        ranges: list[int] = []
-        start = end = 0
-        for one, places in self.executions:
-            is_range = isinstance(one, Segment) and len(places) == one.count
-            step = one.count if is_range else 1
-            for first in one.ids[:1] if is_range else groups.picked(one.ids, places):
-                if first != end:
-                    ranges += (start, end - start) if end else ()
-                    start = first
-                end = first + step
-        column = id_columns.pack_ids((*ranges, start, end - start)) if end else b""
-        return Section(self.type, self.source, self.jobs, column, self.skip_reason, self.alert)
+    def section(self) -> Section | MixedSection:
+        if self.job_keys or self.alert:
+            return Section(self.type, self.source, b"".join(self.job_keys), b"", self.skip_reason, self.alert)
+        batch = self.executions
+        return Section(self.type, self.source, batch.records["job"].tobytes(), feed_rows.pack_ranges(batch.ids))
 
 
-@dataclass(slots=True)
-class MixedChange:
-    """The change of a group of executions that have several sources.
+class BatchChange(Change):
+    """The same event for a batch of executions, of any sources. `source` is that of the first."""
 
-    `traits` has each execution's settings, from which its source is read.
-    """
-
-    type: int
-    group: Group
-    traits: Sequence[Traits]
-    job_keys: Sequence[bytes] = ()
+    def __init__(self, event_type: int, batch: ExecutionBatch, columns: ProfileColumns) -> None:
+        self._batch, self._columns = batch, columns
+        # The distinct sources, numbered in order of first appearance.
+        self._sources: dict[Source, int] = {}
+        for traits in columns.counts:
+            self._sources.setdefault(traits.source, len(self._sources))
+        super().__init__(event_type, next(iter(self._sources)))
 
     @property
-    def jobs(self) -> bytes:
-        return self.group.jobs
+    def executions(self) -> ExecutionBatch:
+        return self._batch
 
-    def by_source(self) -> list[Change]:
-        jobs = id_columns.split_ids(self.group.jobs)
+    def fired_or_due_ms(self) -> int:
+        jitter_ms = max(traits.jitter_ms for traits in self._columns.counts)
+        return min(int(self._batch["scheduled_for_ms"].min()) - jitter_ms, int(self._batch["fired_ms"].min()))
+
+    def by_source(self) -> Sequence[Change]:
+        if len(self._sources) == 1:
+            return [self]
         return [
-            Change(self.type, source, executions=[(self.group, at)], job_columns=[b"".join(groups.picked(jobs, at))])
-            for source, at in groups.places_by([traits.source for traits in self.traits]).items()
+            BatchChange(self.type, self._batch.take(positions), self._columns.take(positions))
+            for _, positions in arrays.positions_by_value(self._source_numbers())
         ]
 
-    def section(self) -> MixedSection:
-        sources: dict[Source, int] = {}
-        numbers = {traits: sources.setdefault(traits.source, len(sources)) for traits in dict.fromkeys(self.traits)}
-        each = list(map(numbers.__getitem__, self.traits))
-        return MixedSection(self.type, list(sources), each, self.group.jobs, groups.ids([self.group]))
+    def section(self) -> Section | MixedSection:
+        if len(self._sources) == 1:
+            return super().section()
+        jobs, ids = self._batch.records["job"].tobytes(), arrays.pack(self._batch.ids)
+        return MixedSection(self.type, list(self._sources), self._source_numbers().tolist(), jobs, ids)
+
+    def _source_numbers(self) -> Ints:
+        return self._columns.each(lambda traits: self._sources[traits.source])
 
 
 class Feed:
@@ -116,36 +105,19 @@ class Feed:
         # The feed's size, and the index after which it is complete.
         self._head = FeedHead.read(writer)
         # The current entry's changes, in the order in which they were made.
-        self.changes: list[Change | MixedChange] = []
+        self.changes: list[Change] = []
 
     def begin(self, kept_after: int) -> None:
         """Starts an empty feed. The changes up to the log index `kept_after` count as already dropped."""
         self._save(FeedHead(kept_after, 0))
 
-    def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
-        """Records an event for each execution: `event_type` if it is given, else the change into its current state."""
-        found: dict[Source, dict[int, list[Group]]] = {}
-        common = (
-            {traits.source for traits in self._catalog.traits(groups.count_by_profile(changed))}
-            if changed[1:]
-            else set()
-        )
-        for one in changed:
-            each = self._catalog.traits_of(groups.profile_ids(one.heads)) if len(common) != 1 else []
-            its_type, (source, *others) = event_type or one.status, {traits.source for traits in set(each)} or common
-            if others:
-                self.changes.append(MixedChange(its_type, one, each))
-            else:
-                found.setdefault(source, {}).setdefault(its_type, []).append(one)
-        for source, by_type in found.items():
-            for its_type, alike in by_type.items():
-                change = self._change(its_type, source)
-                for one in alike:
-                    change.executions.append((one, range(one.count)))
-                    change.job_columns.append(one.jobs)
+    def executions(self, event_type: int, batch: ExecutionBatch) -> None:
+        self.changes.append(BatchChange(event_type, batch, self._catalog.columns(batch["profile"])))
 
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
-        self.executions([columns.of_row(keys.unpack_id(execution_key), execution_row)], event_type)
+        change = self._change(event_type, self._catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source)
+        change.execution_keys.append(execution_key)
+        change.execution_rows.append(execution_row)
 
     def job(self, event_type: int, job_key: bytes, job_row: bytes, skip_reason: int = 0) -> None:
         source = self._catalog.profile(job_row[rows.JOB_PROFILE]).source
@@ -165,8 +137,9 @@ class Feed:
 
     def alert(self, event_type: int, alert: alert_pb2.Alert) -> None:
         source = Source(alert.namespace, alert.queue, alert.handler)
-        job_keys = [keys.pack_id(alert.job_id)] if alert.job_id else []
-        self.changes.append(Change(event_type, source, job_keys=job_keys, alert=alert.SerializeToString()))
+        change = Change(event_type, source, alert=alert.SerializeToString())
+        change.job_keys = [keys.pack_id(alert.job_id)] if alert.job_id else []
+        self.changes.append(change)
 
     def _change(self, event_type: int, source: Source, skip_reason: int = 0) -> Change:
         """Returns the last change if it has this type, source and skip reason, or else appends a new one.
@@ -175,7 +148,7 @@ class Feed:
         """
         last = self.changes[-1] if self.changes else None
         kind = event_type, source, skip_reason
-        if not isinstance(last, Change) or (last.type, last.source, last.skip_reason) != kind:
+        if last is None or isinstance(last, BatchChange) or (last.type, last.source, last.skip_reason) != kind:
             last = Change(event_type, source, skip_reason)
             self.changes.append(last)
         return last

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
-from raftsched.store.executions.table import ExecutionReader, Reads, beyond_gap
+from raftsched.store.environment import Reads
+from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 

@@ -69,6 +69,9 @@ class ProfileColumns:
         found: Ints = self._records[field].astype(np.int64)
         return found
 
+    def take(self, positions: Ints) -> "ProfileColumns":
+        return ProfileColumns(self._records.take(positions), self._all_traits)
+
     def each(self, value_of: Callable[[Traits], int]) -> Ints:
         """Returns `value_of` the traits of each item. It is called once for each key of `counts`, in that order."""
         values = arrays.ints([value_of(traits) for traits in self.counts])

@@ -100,10 +100,8 @@ def get_result(view: View, execution: int) -> tuple[bytes, int]:
             field="execution_id",
             execution_id=str(execution),
         )
-    execution_key, cursor = keys.pack_id(execution), view.cursor(view.tables.results)
-    if cursor.set_range(execution_key) and cursor.key().startswith(execution_key):
-        return cursor.value(), int.from_bytes(cursor.key()[keys.ID_BYTES :])
-    return b"", execution_pb2.RESULT_ENCODING_UNSPECIFIED
+    stored = ExecutionReader(view).result(keys.pack_id(execution))
+    return stored[1:], int.from_bytes(stored[:1])
 
 
 def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> Page[SkippedRecord, int]:

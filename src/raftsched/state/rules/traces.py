@@ -8,10 +8,9 @@ from collections.abc import Sequence
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import keys, rows
 from raftsched.store.cursors import find_among
-from raftsched.store.earlier import groups
-from raftsched.store.earlier.groups import Group
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 
@@ -30,19 +29,19 @@ def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> No
         context.writer.delete_many(context.tables.traces, [kind + key for key in found])
 
 
-def of_block(context: ApplyContext, leased: Sequence[Group]) -> list[worker_pb2.TraceContext]:
+def of_block(context: ApplyContext, leased: ExecutionBatch) -> list[worker_pb2.TraceContext]:
     """Returns the distinct trace contexts of the leased executions, each with its execution ids."""
     if not context.writer.has_rows(context.tables.traces):
         return []
-    execution_keys = groups.numbers(leased)
+    execution_keys = leased.execution_keys()
     of_triggers = _find(context, OF_EXECUTION, execution_keys)
-    of_jobs = _find(context, OF_JOB, id_columns.split_ids(groups.jobs(leased)))
+    of_jobs = _find(context, OF_JOB, leased.job_keys())
     if not of_triggers and not of_jobs:
         return []
     job_rows = context.writer.get_many(context.tables.jobs, list(of_jobs))
     recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
     traced: dict[tuple[bytes, bool], list[int]] = {}
-    for execution_key, execution_row in zip(execution_keys, groups.rows_of(leased), strict=True):
+    for execution_key, execution_row in zip(execution_keys, leased.rows(), strict=True):
         job_key = execution_row[rows.EXECUTION_JOB]
         if execution_key in of_triggers:
             group = of_triggers[execution_key], False

@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from raftsched.model.sums import add_count
-from raftsched.store.earlier.columns import ranges
+from raftsched.store.id_ranges import ranges_in
 from raftsched.store.queues import lane_keys
 
 # Maps the length of a prefix to the length of its parent's prefix.
@@ -75,7 +75,7 @@ class Tree:
                 if not parts:
                     emptied.append(parent)
             for parent, places in from_long.items():
-                for first, count in reversed(ranges(sorted(places))):
+                for first, count in reversed(ranges_in(sorted(places))):
                     del self.parts[parent][first : first + count]
                 if not self.parts[parent]:
                     emptied.append(parent)

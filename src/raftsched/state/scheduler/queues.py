@@ -10,6 +10,7 @@ from typing import NamedTuple, Protocol
 from raftsched.model import levels
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.scheduler.limits import Limits, queue_slot
 from raftsched.state.scheduler.queue_meters import Flow, Rates, ReadyAges
 from raftsched.state.scheduler.worker_groups import WorkerGroups
@@ -188,9 +189,8 @@ class Queues:
         if flow in _OUTCOMES and self._clock.level >= levels.LEVEL_3:
             self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
-    def count_block(self, flow: Flow, profiles: Mapping[int, int]) -> None:
-        """Counts events in the rates of their queues. `profiles` has the number of executions by profile id."""
-        found = self._catalog.traits(profiles)
+    def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:
+        """Counts events, given as numbers of executions by their traits, in the rates of their queues."""
         for queue, count in sums([traits.queue for traits in found], found.values()).items():
             self.count(flow, queue, count)
 

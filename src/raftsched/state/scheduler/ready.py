@@ -28,8 +28,8 @@ from raftsched.state.scheduler.worker_group_cursors import WorkerGroupCursors
 from raftsched.state.scheduler.worker_group_lanes import WorkerGroupLanes
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
-from raftsched.store.earlier import columns
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.id_ranges import ranges_in
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
@@ -167,7 +167,7 @@ class ReadyLanes:
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Adds executions, given as ids by lane. The ids need not be sorted."""
-        ranges = [(lane, first, count) for lane, ids in by_lane.items() for first, count in columns.ranges(sorted(ids))]
+        ranges = [(lane, first, count) for lane, ids in by_lane.items() for first, count in ranges_in(sorted(ids))]
         if ranges:
             self.add_ranges(ranges)
 
@@ -282,7 +282,7 @@ class ReadyLanes:
 
         They do not count as newly ready in the queue's statistics.
         """
-        for first, count in columns.ranges(executions):
+        for first, count in ranges_in(executions):
             self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
         add_count(self._in_ranges, lane, len(executions))
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [len(executions)])

@@ -13,7 +13,7 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import keys, rows
-from raftsched.store.executions.table import Executions
+from raftsched.store.executions.writing import Executions
 from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.similar_texts import Texts
-from raftsched.store.id_ranges import column_of
+from raftsched.store.id_ranges import column_of, ranges_in
 
 # A chunk consists of the executions whose ids differ only in this many low bits.
 CHUNK_BITS = 6
@@ -343,24 +343,9 @@ def first(one: Segment) -> int:
     return one.first
 
 
-def ranges(ids: Iterable[int]) -> list[tuple[int, int]]:
-    """Returns (first, count) for each run of consecutive ids, in the given order."""
-    found: list[tuple[int, int]] = []
-    start = end = -1
-    for number in ids:
-        if number != end:
-            if end != start:
-                found.append((start, end - start))
-            start = number
-        end = number + 1
-    if end != start:
-        found.append((start, end - start))
-    return found
-
-
 def ranges_of(column: bytes) -> list[tuple[int, int]]:
-    """Like `ranges`, for a packed column of ids."""
-    return as_one_range(column) or ranges(id_columns.unpack_ids(column))
+    """Like `ranges_in`, for a packed column of ids."""
+    return as_one_range(column) or ranges_in(id_columns.unpack_ids(column))
 
 
 def as_one_range(column: bytes) -> list[tuple[int, int]]:

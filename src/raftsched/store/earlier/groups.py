@@ -12,15 +12,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import compress
 from operator import itemgetter
-from typing import TypeVar
 
 from raftsched.model.sums import sums
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns
 from raftsched.store.earlier.columns import HEAD_BYTES, TIMES_BYTES, Segment
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.id_columns import picked, places_by
 from raftsched.store.id_ranges import adjoining, column_of
-
-T = TypeVar("T")
 
 # Offsets within a head.
 _CAUSE = 8
@@ -166,24 +165,6 @@ class RowGroup:
 Group = Segment | RowGroup
 
 
-def picked(values: Sequence[T], places: Sequence[int]) -> Sequence[T]:
-    """Returns the values at these positions, of which there must be at least one."""
-    return itemgetter(*places)(values) if len(places) > 1 else (values[places[0]],)
-
-
-def places_by(labels: Sequence[T]) -> Mapping[T, Sequence[int]]:
-    """Returns, for each distinct value in `labels`, the positions at which it occurs.
-
-    It is fastest when all are equal.
-    """
-    if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
-        return {labels[0]: range(len(labels))}
-    places: dict[T, list[int]] = {label: [] for label in dict.fromkeys(labels)}
-    for at, label in enumerate(labels):
-        places[label].append(at)
-    return places
-
-
 def count_by_profile(groups: Sequence[Group]) -> Mapping[int, int]:
     """Counts executions by the id of their profile, in order of first appearance."""
     heads = b"".join([one.heads for one in groups])
@@ -283,3 +264,8 @@ def payload_sizes(groups: Iterable[Group]) -> Sequence[int]:
     total = len(heads) // HEAD_BYTES
     heads[_CAUSE::HEAD_BYTES] = bytes(total)
     return struct.unpack(f">{total}I", array("I", heads)[_PAYLOAD_WORDS].tobytes())
+
+
+def as_batch(groups: Sequence[Group]) -> ExecutionBatch:
+    """Converts executions for the rules that all levels share."""
+    return ExecutionBatch.of_rows(numbers(groups), rows_of(groups))

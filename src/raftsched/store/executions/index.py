@@ -14,17 +14,18 @@ in its range of 2 ** `bits` ids. It only widens, and is deleted with the last of
 from __future__ import annotations
 
 import struct
-from collections import defaultdict
-from collections.abc import Callable, Iterable
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache, reduce
+
+import numpy as np
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.cursors import seek_back
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import Group
 from raftsched.store.environment import Reader, View, level_of
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.writer import Writer
 
 SECTION_BITS = 10
@@ -41,9 +42,6 @@ _ALL_BITS = (1 << _SECTION) - 1
 _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
-_UNCHANGED = b"\xff"
-# For each kind, a translation table that turns that kind's byte into b"1" and every other byte into b"0".
-_DIGITS = {kind: b"0" * kind + b"1" + b"0" * (255 - kind) for kind in (0, *KINDS)}
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
@@ -100,60 +98,68 @@ def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[i
 class IndexBuffer:
     """Buffers changes to the index, and writes each section once before the commit. Only the core thread uses it.
 
-    Without the buffer, a lease of scattered executions would rewrite a section for nearly every execution.
-
     Invariant: the resulting rows do not depend on when the buffer is flushed. Replicas commit, and so flush, after
     different log entries, and must still end up with the same rows.
     """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        # By section: a byte for each execution, with its new kind (0: in no bitmap) or _UNCHANGED.
-        self._new_kinds: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
-        # By section: the times that its spans must enclose.
-        self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
+        # The batches that were written since the last flush, in order.
+        self._noted: list[ExecutionBatch] = []
 
-    def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
-        """Records the current state of these executions. `ended_by_ms` is an optional upper bound on their end times.
-
-        Each dead letter must be passed as a `Segment` of its own, because its kind and its time are read from its row.
-        """
-        new_kinds, times_ms = self._new_kinds, self._times_ms
-        for one in changed:
-            if isinstance(one, Segment):
-                kind, span = summary(one, ended_by_ms)
-                first, end = one.first, one.first + one.count
-                while first < end:
-                    section, at = divmod(first, _SECTION)
-                    size = min(end - first, _SECTION - at)
-                    new_kinds[section][at : at + size] = bytes((kind,)) * size
-                    times_ms[section] += span
-                    first += size
-                continue
-            status, span = one.status, one.span_ms(ended_by_ms)
-            for kind, ids in (
-                ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
-            ):
-                for execution in ids:
-                    new_kinds[execution >> SECTION_BITS][execution % _SECTION] = kind
-            for section in {execution >> SECTION_BITS for execution in one.ids}:
-                times_ms[section] += span
+    def note(self, changed: ExecutionBatch) -> None:
+        self._noted.append(changed)
         self._writer.defer(self.write)
 
     def write(self) -> None:
-        kinds = {
-            section: {
-                kind: int(new_kinds.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in new_kinds
-            }
-            for section, new_kinds in self._new_kinds.items()
-        }
+        noted, self._noted = self._noted, []
+        if not (changes := ExecutionBatch.joined(noted)):
+            return
+        kinds, times_ms = _kinds_and_times_ms(changes, noted)
+        order = changes.ids.argsort(kind="stable")
+        ids, times_ms = changes.ids[order], times_ms[order]
+        starts = arrays.run_starts(ids >> SECTION_BITS)
+        sections = ids[starts] >> SECTION_BITS
+        earliest_ms, latest_ms = np.minimum.reduceat(times_ms, starts), np.maximum.reduceat(times_ms, starts)
+        spans_ms = dict(zip(sections.tolist(), zip(earliest_ms.tolist(), latest_ms.tolist(), strict=True), strict=True))
+        # An execution's last change is just before the next execution's first, or at the end, which is position -1.
+        last = arrays.run_starts(ids) - 1
         with self._writer.uncounted():
-            write_sections(self._writer, kinds, self._times_ms)
-        self._new_kinds.clear()
-        self._times_ms.clear()
+            write_sections(self._writer, _bitmaps(sections, ids[last], kinds[order[last]]), spans_ms)
 
 
-def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
+def _kinds_and_times_ms(changes: ExecutionBatch, parts: Iterable[ExecutionBatch]) -> tuple[Ints, Ints]:
+    """Returns the kind (0: in no bitmap) and the `change_ms` of each record. `changes` are the joined `parts`."""
+    kinds, start = changes["status"], 0
+    kinds[kinds == _SUCCEEDED] = 0
+    times_ms = reduce(np.maximum, [changes[field] for field in ("fired_ms", "leased_ms", "started_ms", "ended_ms")])
+    for part in parts:
+        if part.tails:
+            statuses, with_tail = part["status"], part.has_tail.nonzero()[0]
+            kinds[start + with_tail] = statuses[with_tail]
+            for at in (statuses == _DEAD_LETTER).nonzero()[0].tolist():
+                execution_row = part.row(at)
+                kinds[start + at] = RESOLVED if is_resolved(execution_row) else _DEAD_LETTER
+                times_ms[start + at] = change_ms(execution_row)
+        start += len(part)
+    return kinds, times_ms
+
+
+def _bitmaps(sections: Ints, ids: Ints, kinds: Ints) -> dict[int, dict[int, int]]:
+    """Returns the bitmaps of distinct ids, by section and kind. `sections` are those of the ids, ascending."""
+    places = sections.searchsorted(ids >> SECTION_BITS) * _SECTION + ids % _SECTION
+    found: dict[int, dict[int, int]] = {section: {} for section in sections.tolist()}
+    for kind in set(kinds.tolist()):
+        flags = np.zeros(len(sections) * _SECTION, np.bool_)
+        flags[places[kinds == kind]] = True
+        packed = id_columns.split(np.packbits(flags, bitorder="little").tobytes(), _SECTION // 8)
+        for by_kind, bitmap in zip(found.values(), packed, strict=True):
+            if bits := int.from_bytes(bitmap, "little"):
+                by_kind[kind] = bits
+    return found
+
+
+def _spans(times_ms: Mapping[int, Sequence[int]]) -> dict[bytes, list[int]]:
     """Converts times by section into times by the key of each span that covers the section."""
     spans: dict[bytes, list[int]] = {}
     for section, its_ms in times_ms.items():
@@ -178,18 +184,6 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
             writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
 
 
-def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
-    """Returns a segment's kind (0 if it is in no bitmap), and bounds on its executions' `change_ms`."""
-    status = one.status
-    if not one.extra:
-        return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
-    if status != _DEAD_LETTER:
-        return status, one.span_ms(ended_by_ms)
-    (execution_row,) = one.rows()
-    time_ms = change_ms(execution_row)
-    return RESOLVED if is_resolved(execution_row) else status, (time_ms, time_ms)
-
-
 def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     """Returns the bitmap of these (first, end) ranges of ids, by section."""
     found: dict[int, int] = {}
@@ -201,7 +195,7 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     return found
 
 
-def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: dict[int, list[int]]) -> None:
+def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: Mapping[int, Sequence[int]]) -> None:
     """Sets executions' kinds, given as bitmaps by section and kind, and widens spans to enclose `times_ms`."""
     table, spans = writer.tables.execution_index, _spans(times_ms)
     stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))

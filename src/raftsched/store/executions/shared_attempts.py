@@ -1,45 +1,60 @@
-"""Stores the failed attempts of consecutive executions in one row, to make mass failures cheap. From level 2 on.
+"""Stores the failed attempts of neighbouring executions in one row, to make mass failures cheap. From level 2 on.
 
-    shared_attempts: (first execution u64, token u64) -> length u16, an AttemptRow of that length with the common
-        fields, then the executions as they were after the attempt (columns.pack), all from one chunk
+    shared_attempts: (first execution u64, token u64, _AS_BLOCK) -> length u16, an AttemptRow of that length with the
+        common fields, then the executions as they were after the attempt (blocks.pack), all from one chunk
     meta: META_COUNT -> the number of attempts in all these rows u64
 
 The *common fields* are the outcome, the worker and the error's class. A *chunk* is an aligned range of 64 execution
-ids. A row's key does not change when its first execution is removed.
+ids. A row's key does not change when its first execution is removed. Rows of levels 2 and 3 lack _AS_BLOCK, and have
+segments (store/earlier/columns.py) in place of the block.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
 from raftsched.store.earlier.columns import CHUNK_BITS, Segment
-from raftsched.store.environment import Reader
+from raftsched.store.environment import Reader, Reads
+from raftsched.store.executions import blocks
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow, cut_error
-from raftsched.store.executions.table import Reads
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.id_ranges import ranges_in
 from raftsched.store.writer import Writer
 
 META_COUNT = b"shared_attempts"
+_AS_BLOCK = b"\x01"
+_PAIR_BYTES = 2 * keys.ID_BYTES
 
 
 def count(reader: Reader) -> int:
     return int.from_bytes(reader.get(reader.tables.meta, META_COUNT) or b"")
 
 
-def add(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
-    """Stores the attempts of these failed executions. Each segment must lie within one chunk.
+def chunks_of(failed: ExecutionBatch) -> arrays.Ints:
+    return failed.ids >> CHUNK_BITS
 
-    The segments provide the attempt's number, times and errors, and `common` provides the other fields.
-    """
+
+def add(writer: Writer, common: AttemptRow, failed: ExecutionBatch) -> None:
+    """Stores the attempts of failed executions of one chunk and lease. `common` has what their rows lack."""
+    key = id_columns.pack_ids((failed.ids.item(0), failed.first("token"))) + _AS_BLOCK
+    _put(writer, common, {key: blocks.pack(failed)}, len(failed))
+
+
+def add_segments(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
+    """Like `add`, for levels 2 and 3. Each segment must lie within one chunk."""
+    packed = {keys.pack_id(one.first) + one.state[columns.TOKEN]: columns.pack([one]) for one in failed}
+    _put(writer, common, packed, groups.count(failed))
+
+
+def _put(writer: Writer, common: AttemptRow, executions_by_key: dict[bytes, bytes], attempts: int) -> None:
     packed = common.pack()
     head = rows.TEXT_LENGTH.pack(len(packed)) + packed
     writer.put_many(
-        writer.tables.shared_attempts,
-        [keys.pack_id(one.first) + one.state[columns.TOKEN] for one in failed],
-        [head + columns.pack([one]) for one in failed],
+        writer.tables.shared_attempts, [*executions_by_key], [head + one for one in executions_by_key.values()]
     )
-    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + groups.count(failed)))
+    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + attempts))
 
 
 def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
@@ -52,11 +67,10 @@ def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
 
 def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
     """Yields up to MAX_ATTEMPTS of an execution's attempts, newest first, from this table and from `attempts`."""
-    found: dict[int, tuple[bytes, Segment | None]] = {}
-    for key, head, segments in _rows_of(reads, execution >> CHUNK_BITS):
-        for one in segments:
-            if one.first <= execution < one.end:
-                found[keys.unpack_pair(key)[1]] = head[rows.TEXT_LENGTH.size :], one
+    found: dict[int, tuple[bytes, bytes | None]] = {}
+    for key, head, packed in _rows_of(reads, execution >> CHUNK_BITS):
+        if execution_row := _row_in(key, packed, execution):
+            found[keys.unpack_pair(key[:_PAIR_BYTES])[1]] = head[rows.TEXT_LENGTH.size :], execution_row
     cursor = reads.cursor(reads.tables.attempts)
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(execution)) else ():
         owner, token = keys.unpack_pair(key)
@@ -68,7 +82,7 @@ def newest_first(reads: Reads, execution: int) -> Iterator[AttemptRow]:
         if shared is None:
             yield replace(AttemptRow.unpack(value), token=token)
         else:
-            yield attempt_of(AttemptRow.unpack(value), *shared.part(execution, execution + 1).rows())
+            yield attempt_of(AttemptRow.unpack(value), shared)
 
 
 def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
@@ -79,26 +93,43 @@ def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
     removed = 0
     for chunk, ids in groupby(id_columns.unpack_ids(b"".join(execution_keys)), lambda number: number >> CHUNK_BITS):
         gone = set(ids)
-        for key, head, segments in list(_rows_of(writer, chunk)):
-            left = [
-                one.part(first, first + size)
-                for one in segments
-                for first, size in columns.ranges(sorted(set(range(one.first, one.end)) - gone))
-            ]
-            removed += groups.count(segments) - groups.count(left)
+        for key, head, packed in list(_rows_of(writer, chunk)):
+            left, dropped = _without(key, packed, chunk, gone)
+            removed += dropped
             if not left:
                 writer.delete(table, key)
-            elif left != segments:
-                writer.put(table, key, head + columns.pack(left))
+            elif dropped:
+                writer.put(table, key, head + left)
     if removed:
         writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) - removed))
 
 
-def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, list[Segment]]]:
-    """Yields the key, the packed common fields and the segments of each row of a chunk."""
+def _rows_of(reads: Reads, chunk: int) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """Yields the key, the packed common fields and the packed executions of each row of a chunk."""
     cursor = reads.cursor(reads.tables.shared_attempts)
     for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(chunk << CHUNK_BITS)) else ():
-        if keys.unpack_pair(key)[0] >> CHUNK_BITS != chunk:
+        if keys.unpack_id(key[: keys.ID_BYTES]) >> CHUNK_BITS != chunk:
             break
         size = rows.TEXT_LENGTH.size + rows.TEXT_LENGTH.unpack_from(value)[0]
-        yield key, value[:size], columns.unpack(chunk, value[size:])
+        yield key, value[:size], value[size:]
+
+
+def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
+    if key[_PAIR_BYTES:] == _AS_BLOCK:
+        block = blocks.Block(packed)
+        return block.row(keys.pack_id(execution)) if arrays.any_true(block.ids == execution) else None
+    for one in columns.unpack(execution >> CHUNK_BITS, packed):
+        if one.first <= execution < one.end:
+            return one.part(execution, execution + 1).rows()[0]
+    return None
+
+
+def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[bytes, int]:
+    """Returns the packed executions that are not `gone`, or b"" if none is left, and the number of the others."""
+    if key[_PAIR_BYTES:] == _AS_BLOCK:
+        block = blocks.Block(packed)
+        kept = [at for at, execution in enumerate(block.ids.tolist()) if execution not in gone]
+        return blocks.pack(block.executions(arrays.ints(kept))) if kept else b"", block.count - len(kept)
+    segments = columns.unpack(chunk, packed)
+    left = [one.part(first, first + size) for one in segments for first, size in ranges_in(sorted(set(one.ids) - gone))]
+    return columns.pack(left), groups.count(segments) - groups.count(left)

@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from raftsched.model.alerts import subject_of
 from raftsched.store import keys
-from raftsched.store.executions.table import Reads
+from raftsched.store.environment import Reads
 from raftsched.v1.alert_pb2 import Alert, AlertChannel
 
 # The key of the number of alerts ever raised (u64).

@@ -17,10 +17,13 @@ from functools import lru_cache
 from itertools import chain, dropwhile
 from typing import NamedTuple
 
-from raftsched.store import id_columns, keys
-from raftsched.store.earlier.columns import ranges
-from raftsched.store.earlier.groups import picked, places_by
+import numpy as np
+
+from raftsched.store import arrays, id_columns, keys
+from raftsched.store.arrays import Ints
 from raftsched.store.environment import Reader
+from raftsched.store.id_columns import picked, places_by
+from raftsched.store.id_ranges import ranges_in
 
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")
@@ -113,8 +116,17 @@ def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section
     # one, which would lose the number of events. That cannot happen here: there are at least two sources, so some
     # position is not 0.
     for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
-        its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges(picked(executions, places)))))
+        its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges_in(picked(executions, places)))))
         yield Section(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_ranges)
+
+
+def pack_ranges(ids: Ints) -> bytes:
+    """Returns `Section.ranges` for one or more executions."""
+    if len(ids) == 1:
+        return id_columns.pack_ids((ids.item(), 1))
+    # Within a range, an id and its position rise together.
+    starts = arrays.run_starts(ids - arrays.id_range(0, len(ids)))
+    return id_columns.interleave(arrays.pack(ids[starts]), arrays.pack(np.diff(starts, append=len(ids))))
 
 
 def pack_row(time_ms: int, sections: Iterable[Section | MixedSection]) -> bytes:

@@ -25,7 +25,7 @@ from raftsched.state.rules.due_index import due
 from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
-from raftsched.store.executions.table import Executions
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
@@ -301,7 +301,7 @@ class Node:
 
     def table(self, name: str) -> list[tuple[bytes, bytes]]:
         if name == "executions":
-            return list(Executions(Writer(self.store)).scan())
+            return list(ExecutionReader(Writer(self.store)).scan())
         if name == "due":
             return [(key, row[1][:1]) for row in self._stored(name) for key in due.keys_of_row(row)]
         return self._stored(name)
@@ -322,7 +322,7 @@ class Node:
 
     def _row(self, table: str, key: bytes) -> bytes:
         if table == "executions":
-            return Executions(Writer(self.store)).get_all([key])[0]
+            return ExecutionReader(Writer(self.store)).get_all([key])[0]
         value = self.store.write.get(key, db=getattr(self.store.tables, table))
         assert value is not None
         return value

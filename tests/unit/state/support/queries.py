@@ -8,7 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store
-from raftsched.store.executions.table import Executions
+from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
@@ -123,7 +123,7 @@ class Rows:
         value = rows.EXECUTION.pack(job, previous, scheduled_for_ms, *rest[:-5])
         if error or changed_ms:
             value += rows.EXECUTION_EXTRA.pack(changed_ms, 0, 0) + error.encode()
-        Executions(Writer(self.store)).put(keys.pack_id(self.executions), value)
+        GroupWriter(Writer(self.store)).put(keys.pack_id(self.executions), value)
         self.store.write.put(
             meta_keys.META_STATE, meta_rows.StateRow(executions=self.executions).pack(), db=self.store.tables.meta
         )

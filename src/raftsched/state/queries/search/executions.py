@@ -10,14 +10,17 @@ from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
 
+import numpy as np
+
 from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.table import ExecutionReader, IdRange, beyond_gap
+from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # The number of consecutive ids that are read at once. It must divide 1,024, the number of ids in one bitmap of the
@@ -26,6 +29,7 @@ _WINDOW = 128
 _WINDOW_COST = 15
 # The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
+_NO_IDS = arrays.ints(())
 
 
 def newest_first(
@@ -137,54 +141,50 @@ class _Search:
     def scan(self, newest: int) -> Iterator[Step[int]]:
         matcher = self._matcher
         while newest > 0:
-            ranges, newest = self._candidates(newest)
-            if ranges:
-                yield from self._matches(ranges)
+            ids, newest = self._candidates(newest)
+            if len(ids):
+                yield from self._matches(ids)
             if newest > 0 and matcher.cost >= STEP_COST:
                 yield Step(newest, matcher.take_cost())
 
-    def _matches(self, ranges: list[IdRange]) -> Iterator[Step[int]]:
+    def _matches(self, ids: Ints) -> Iterator[Step[int]]:
         matcher = self._matcher
-        for segment in filter(matcher.may_match, reversed(self._reader.find(ranges))):
-            for execution, execution_row in reversed(list(enumerate(segment.rows(), segment.first))):
-                if matcher.matches(execution, execution_row):
-                    yield Step(execution, matcher.take_cost(), (execution, execution_row))
-                elif matcher.cost >= STEP_COST:
-                    yield Step(execution - 1, matcher.take_cost())
+        found = matcher.candidates(self._reader.find(ids)[0])
+        for execution, execution_row in zip(found.ids.tolist()[::-1], found.rows()[::-1], strict=True):
+            if matcher.matches(execution, execution_row):
+                yield Step(execution, matcher.take_cost(), (execution, execution_row))
+            elif matcher.cost >= STEP_COST:
+                yield Step(execution - 1, matcher.take_cost())
 
-    def _candidates(self, newest: int) -> tuple[list[IdRange], int]:
-        """Returns the next id ranges to read, at or below `newest`, and the id at which to continue after them."""
+    def _candidates(self, newest: int) -> tuple[Ints, int]:
+        """Returns the next ids to read, at or below `newest`, and the id at which to continue after them."""
         is_indexed = newest > self._unindexed
         if is_indexed and self._matcher.is_timed:
             self._matcher.cost += LOOKUP_COST
             for bits in execution_index.SPAN_BITS:
                 span = execution_index.span_ms(self._view, bits, newest)
                 if span is not None and not self._matcher.overlaps(*span):
-                    return [], max((newest >> bits << bits) - 1, self._unindexed)
+                    return _NO_IDS, max((newest >> bits << bits) - 1, self._unindexed)
         self._matcher.cost += _WINDOW_COST
         if is_indexed and self._kinds is not None:
             return self._of_kinds(self._kinds, newest)
         newest = self._reader.newest_until(newest)
         first = newest - newest % _WINDOW
-        return [(first, newest + 1 - first)], first - 1
+        return arrays.id_range(first, newest + 1 - first), first - 1
 
-    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[list[IdRange], int]:
+    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[Ints, int]:
         base, bits = execution_index.nearest_section(self._view, kinds, newest)
         if newest - base < bits.bit_length():
             bits &= (2 << newest - base) - 1
         newest = base + bits.bit_length() - 1
         if not bits or newest <= self._unindexed:
-            return [], max(newest, self._unindexed)
+            return _NO_IDS, max(newest, self._unindexed)
         first = max(newest - newest % _WINDOW, self._unindexed + 1)
         older = bits & (1 << first - base) - 1
-        return _ranges(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
+        return _ids(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
 
 
-def _ranges(first: int, bits: int) -> list[IdRange]:
-    """Converts a bitmap to ranges of ids, as (first, count). The lowest bit represents the id `first`."""
-    ranges = []
-    for ones in f"{bits:b}"[::-1].split("0"):
-        if ones:
-            ranges.append((first, len(ones)))
-        first += len(ones) + 1
-    return ranges
+def _ids(first: int, bits: int) -> Ints:
+    """Converts the bitmap of a window to ids. The lowest bit represents the id `first`."""
+    packed = np.frombuffer(bits.to_bytes(_WINDOW // 8, "little"), np.uint8)
+    return np.unpackbits(packed, bitorder="little").nonzero()[0] + first

@@ -1,14 +1,15 @@
 """Evaluates job and execution filters on stored rows, and adds up the cost so that a search can bound its work."""
 
+import numpy as np
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import error_of, failure_of
 from raftsched.state.queries.jobs import derived_state, get_profile, is_recurring, jobs_of_name, last_execution_row
-from raftsched.store import keys, rows
-from raftsched.store.earlier import columns as execution_columns
+from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -126,6 +127,7 @@ class ExecutionMatcher(_Matcher):
         super().__init__(view, wanted)
         self._wanted = wanted
         self._states = frozenset(map(int, wanted.states or ExecutionState))
+        self._has_state = np.array([status in self._states for status in range(max(ExecutionState) + 1)])
         self.jobs = {wanted.job_id} if wanted.job_id else None
         if wanted.job_name:
             self.jobs = jobs_of_name(view, wanted.namespace, wanted.job_name)
@@ -151,17 +153,20 @@ class ExecutionMatcher(_Matcher):
     def overlaps(self, earliest_ms: int, latest_ms: int) -> bool:
         return self.since_ms <= latest_ms and earliest_ms < self.until_ms
 
-    def may_match(self, segment: execution_columns.Segment) -> bool:
-        """Whether any execution in a segment can match. This is a cheap check that does not build their rows."""
-        self.cost += LOOKUP_COST
-        if segment.status not in self._states or not any(map(segment.jobs.__contains__, self._job_keys)):
-            return False
-        if segment.count == 1:
-            return True
-        if (self._needs_error and not segment.extra) or (self.is_timed and not self.overlaps(*segment.span_ms())):
-            return False
-        self.cost += DECODE_COST
-        return not self._names or any(map(self._profile_matches, dict.fromkeys(segment.profile_keys())))
+    def candidates(self, found: ExecutionBatch) -> ExecutionBatch:
+        """Returns the executions that can match, by the conditions that array operations check cheaply."""
+        self.cost += DECODE_COST + len(found) // 4
+        may_match = self._has_state[found["status"]]
+        if self.jobs is not None:
+            may_match &= np.isin(found["job"], arrays.unpack(b"".join(self._job_keys)))
+        if self._needs_error:
+            may_match &= found.has_tail
+        found = found.where(may_match)
+        if not self._names:
+            return found
+        profiles = arrays.distinct(found["profile"])
+        matching = np.array([self._profile_matches(keys.pack_small_id(one)) for one in profiles.tolist()], np.bool_)
+        return found.where(matching[profiles.searchsorted(found["profile"])])
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
         self.cost += 1

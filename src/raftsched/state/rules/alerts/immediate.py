@@ -6,7 +6,6 @@ per Change, so events that no rule matches cost only a few lookups. A later comm
 deleted the job, the execution or the profile that a Change refers to, so this module tolerates missing rows.
 """
 
-from collections.abc import Iterator
 from itertools import takewhile
 from typing import cast
 
@@ -18,11 +17,9 @@ from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import lifecycle
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import scheduled_times_ms
-from raftsched.store.executions.table import Reads
+from raftsched.store import keys, rows
+from raftsched.store.environment import Reads
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import alert_pb2, event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
     ALERT_END_JOB_ENDED,
@@ -61,59 +58,44 @@ def raise_and_resolve(context: ApplyContext) -> None:
     book = context.alerts
     if not book.rules:
         return
-    for change in [part for whole in context.feed.changes for part in whole.by_source()]:
+    watched = [whole for whole in context.feed.changes if whole.type in _MAY_RAISE or whole.type in _MAY_RESOLVE]
+    for change in [part for whole in watched for part in whole.by_source()]:
         if book.by_job and change.type in _MAY_RESOLVE:
             _resolve_cleared_alerts(context, change)
         if groups := book.groups(_MAY_RAISE.get(change.type, ()), change.source):
             _raise_breaches(context, change, groups)
 
 
-def _segments_with_jobs(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
-    """Yields each segment (a run of executions with consecutive ids) of the change, with the keys of its jobs.
-
-    For a change that concerns jobs instead of executions, the segment is None.
-    """
+def _executions_and_jobs(change: Change) -> tuple[ExecutionBatch | None, list[bytes]]:
+    """Returns the change's executions, or None for a change of jobs, and the key of each job."""
     if change.job_keys:
-        yield None, change.job_keys
-    for one in change.segments():
-        yield one, id_columns.split_ids(one.jobs)
+        return None, change.job_keys
+    batch = change.executions
+    return batch, batch.job_keys()
 
 
-def _execution(one: Segment, offset: int) -> rows.ExecutionRow:
-    (execution_row,) = one.part(one.first + offset, one.first + offset + 1).rows()
-    return rows.ExecutionRow.unpack(execution_row)
+def _execution(batch: ExecutionBatch, offset: int) -> rows.ExecutionRow:
+    return rows.ExecutionRow.unpack(batch.row(offset))
 
 
 def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGroup]) -> None:
     book, now_ms = context.alerts, context.now_ms
-    for one, job_keys in _segments_with_jobs(change):
-        if one is not None and change.type == _LEASED and not _may_be_late(context, one, groups):
+    if change.type == _LEASED and now_ms - change.fired_or_due_ms() <= min(one.least_threshold_ms for one in groups):
+        return
+    if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
+        return
+    batch, job_keys = _executions_and_jobs(change)
+    job_rows = dict(context.writer.get_many(context.tables.jobs, job_keys))
+    for offset, job_key in enumerate(job_keys):
+        job, job_row = int.from_bytes(job_key), job_rows.get(job_key)
+        if job_row is None:
             continue
-        if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
-            return
-        job_rows = dict(context.writer.get_many(context.tables.jobs, job_keys))
-        for offset, job_key in enumerate(job_keys):
-            job, job_row = int.from_bytes(job_key), job_rows.get(job_key)
-            if job_row is None:
+        for rule in rules_of_job(groups, job, job_row):
+            if job in rule.open or book.is_muted(rule, now_ms):
                 continue
-            for rule in rules_of_job(groups, job, job_row):
-                if job in rule.open or book.is_muted(rule, now_ms):
-                    continue
-                facts = _skip_breach(rule, change) if one is None else _breach(context, rule, job_row, one, offset)
-                if facts is not None:
-                    lifecycle.raise_breach(context, rule, job, job_row, facts)
-
-
-def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
-    """Whether any execution of the segment can have started late; a cheap filter before the check of each execution.
-
-    No execution was due before the earlier of two times: the segment's fire time, and its oldest scheduled time shifted
-    by the most negative jitter offset that its jobs allow.
-    """
-    profile_keys = filter(context.catalog.has_profile, set(one.profile_keys()))
-    early_ms = max((context.catalog.profile(key).early_ms for key in profile_keys), default=0)
-    earliest_ms = min(min(scheduled_times_ms(one.heads)) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
-    return context.now_ms - earliest_ms > min(group.least_threshold_ms for group in groups)
+            facts = _skip_breach(rule, change) if batch is None else _breach(context, rule, job_row, batch, offset)
+            if facts is not None:
+                lifecycle.raise_breach(context, rule, job, job_row, facts)
 
 
 def _skip_breach(rule: Rule, change: Change) -> Alert | None:
@@ -121,12 +103,12 @@ def _skip_breach(rule: Rule, change: Change) -> Alert | None:
     return Alert(skip_reason=reason) if reason in rule.message.skip_reasons else None
 
 
-def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, offset: int) -> Alert | None:
+def _breach(context: ApplyContext, rule: Rule, job_row: bytes, batch: ExecutionBatch, offset: int) -> Alert | None:
     """Returns the details for an alert if the execution's new state breaches the rule, or else None."""
-    execution = _execution(one, offset)
-    facts = Alert(execution_id=one.first + offset, error=execution.error[: alerts.ERROR_MAX_LENGTH])
+    execution = _execution(batch, offset)
+    facts = Alert(execution_id=batch.ids.item(offset), error=execution.error[: alerts.ERROR_MAX_LENGTH])
     if rule.message.kind == ALERT_KIND_STARTS_LATE:
-        delay_ms = _start_delay_ms(context, job_row, one, offset)
+        delay_ms = _start_delay_ms(context, job_row, batch, offset)
         if delay_ms is None or delay_ms <= rule.threshold_ms:
             return None
         facts.since_time.CopyFrom(alerts.to_timestamp(context.now_ms - delay_ms))
@@ -140,13 +122,17 @@ def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, off
     return facts
 
 
-def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset: int) -> int | None:
+def _start_delay_ms(context: ApplyContext, job_row: bytes, batch: ExecutionBatch, offset: int) -> int | None:
     """Returns how long a leased execution waited for its first attempt.
 
     Returns None if this is not the first lease: after a failure, a snooze or a lost lease.
     """
-    execution = _execution(one, offset)
-    if one.extra or execution.lost_leases or not context.catalog.has_profile(keys.pack_small_id(execution.profile)):
+    execution = _execution(batch, offset)
+    if (
+        batch.ids.item(offset) in batch.tails
+        or execution.lost_leases
+        or not context.catalog.has_profile(keys.pack_small_id(execution.profile))
+    ):
         return None
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     return context.now_ms - max(job_history.due_ms(context.catalog, execution), created_ms)
@@ -154,27 +140,27 @@ def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset:
 
 def _resolve_cleared_alerts(context: ApplyContext, change: Change) -> None:
     by_job = context.alerts.by_job
-    for one, job_keys in _segments_with_jobs(change):
-        if by_job.keys().isdisjoint(job_keys):
-            continue
-        for offset, job_key in enumerate(job_keys):
-            for alert in list(by_job.get(job_key, {}).values()):
-                _resolve_if_cleared(context, alert, change, one, offset)
+    batch, job_keys = _executions_and_jobs(change)
+    for offset, job_key in () if by_job.keys().isdisjoint(job_keys) else enumerate(job_keys):
+        for alert in list(by_job.get(job_key, {}).values()):
+            _resolve_if_cleared(context, alert, change, batch, offset)
 
 
-def _resolve_if_cleared(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> None:
+def _resolve_if_cleared(
+    context: ApplyContext, alert: Alert, change: Change, batch: ExecutionBatch | None, offset: int
+) -> None:
     rule = context.alerts.rule_of(alert)
     job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
     if rule is None or job_row is None or change.type in _JOB_ENDS:
         lifecycle.resolve(context, alert, ALERT_END_JOB_ENDED)
-    elif one is None:
+    elif batch is None:
         # After an update, the job may no longer match the rule.
         if rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row):
             lifecycle.resolve(context, alert, ALERT_END_UNWATCHED)
-    elif not _may_have_cleared(context, rule, alert, job_row, change, one, offset):
+    elif not _may_have_cleared(context, rule, alert, job_row, change, batch, offset):
         return
     elif context.level >= levels.LEVEL_3 and alert.kind in alerts.FAILURE_KINDS:
-        _resolve_failures(context, alert, job_row, _execution(one, offset))
+        _resolve_failures(context, alert, job_row, _execution(batch, offset))
     else:
         lifecycle.resolve(context, alert)
 
@@ -198,17 +184,19 @@ def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended
 
 
 def _may_have_cleared(
-    context: ApplyContext, rule: Rule, alert: Alert, job_row: bytes, change: Change, one: Segment, offset: int
+    context: ApplyContext, rule: Rule, alert: Alert, job_row: bytes, change: Change, batch: ExecutionBatch, offset: int
 ) -> bool:
     was_last = job_row[rows.JOB_STATE] in _FINAL_JOB_STATES
     if alert.kind == ALERT_KIND_STARTS_LATE and change.type == _LEASED:
-        delay_ms = _start_delay_ms(context, job_row, one, offset)
+        delay_ms = _start_delay_ms(context, job_row, batch, offset)
         return delay_ms is not None and delay_ms <= rule.threshold_ms
     if alert.kind in (ALERT_KIND_STARTS_LATE, ALERT_KIND_SKIPPED):
-        return (change.type == _LEASED and not one.extra) or (was_last and change.type in _RUN_ENDS)
+        return (change.type == _LEASED and batch.ids.item(offset) not in batch.tails) or (
+            was_last and change.type in _RUN_ENDS
+        )
     if alert.kind == ALERT_KIND_DEAD_LETTER:
         return change.type == _SUCCEEDED or (
-            change.type in _REPLAYED_OR_DISCARDED and one.first + offset == alert.execution_id
+            change.type in _REPLAYED_OR_DISCARDED and batch.ids.item(offset) == alert.execution_id
         )
     if alert.kind == ALERT_KIND_REPEATED_FAILURES:
         abandoned = (event_pb2.EVENT_TYPE_EXECUTION_DISCARDED, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)

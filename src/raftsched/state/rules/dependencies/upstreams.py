@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
-from raftsched.store import id_columns, keys
-from raftsched.store.earlier.groups import Group, count_by_profile, jobs, scheduled_times_ms
+from raftsched.store import keys
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
@@ -32,18 +32,20 @@ _STATES: dict[int, worker_pb2.UpstreamState] = {
 _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
 
 
-def any_depends(context: ApplyContext, found: Sequence[Group]) -> bool:
+def any_depends(context: ApplyContext, found: ExecutionBatch) -> bool:
     """Whether any of these executions belongs to a job with upstreams."""
-    return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(count_by_profile(found)))
+    return context.graph.has_edges and any(
+        traits.depends for traits in context.catalog.columns(found["profile"]).counts
+    )
 
 
-def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:
+def count_each(context: ApplyContext, found: ExecutionBatch) -> list[int]:
     """Returns a close upper bound on the number of upstreams of each execution."""
-    waits = context.writer.get_each(context.tables.waits, id_columns.split_ids(jobs(found)))
+    waits = context.writer.get_each(context.tables.waits, found.job_keys())
     return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
 
 
-def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[int, Sequence[Upstream]]]:
+def of_executions(context: ApplyContext, taken: ExecutionBatch) -> list[tuple[int, Sequence[Upstream]]]:
     """Returns (execution id, upstreams) for each execution that has upstreams, in their declared order."""
     # Cursors are reused because LMDB finds a key near the cursor's last position without a search from the root.
     tables = context.tables
@@ -51,21 +53,20 @@ def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[i
         context.writer.cursor(table).get for table in (tables.waits, tables.extras, tables.workflows)
     )
     listed: list[tuple[int, Sequence[Upstream]]] = []
-    for one in taken:
-        times_ms = scheduled_times_ms(one.head_column)
-        for at, job_key in enumerate(id_columns.split_ids(one.jobs)):
-            if (wait := wait_row(job_key)) is None:
-                continue
-            common = job_key + keys.NO_INSTANCE
-            own = job_key + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
-            workflow = int.from_bytes(extra(job_key + _WORKFLOW) or b"")
-            found = []
-            for upstream in upstreams_of(wait):
-                outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
-                ended, execution = unpack_outcome(outcome)
-                job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
-                # A step depends only on steps of its own workflow, so the upstream's name is found in that workflow.
-                name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
-                found.append(Upstream(name.decode() if name else "", job, execution, state))
-            listed.append((one.ids[at], found))
+    ids, times_ms = taken.ids.tolist(), taken["scheduled_for_ms"].tolist()
+    for at, job_key in enumerate(taken.job_keys()):
+        if (wait := wait_row(job_key)) is None:
+            continue
+        common = job_key + keys.NO_INSTANCE
+        own = job_key + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
+        workflow = int.from_bytes(extra(job_key + _WORKFLOW) or b"")
+        found = []
+        for upstream in upstreams_of(wait):
+            outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
+            ended, execution = unpack_outcome(outcome)
+            job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
+            # A step depends only on steps of its own workflow, so the upstream's name is found in that workflow.
+            name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
+            found.append(Upstream(name.decode() if name else "", job, execution, state))
+        listed.append((ids[at], found))
     return listed

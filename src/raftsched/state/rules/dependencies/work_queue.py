@@ -30,7 +30,6 @@ from raftsched.state.rules.dependencies import (
 )
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import groups
 from raftsched.store.jobs import retirement_flags
 from raftsched.store.jobs.declarations import is_any_retiring, workflow_size
 from raftsched.store.jobs.dependency_rows import (
@@ -62,7 +61,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     """
     if not context.graph.has_edges:
         return
-    job_keys = id_columns.split_ids(groups.jobs(ended.groups))
+    job_keys = ended.batch.job_keys()
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
     edge_kinds = {job_key: kind for job_key, kind in zip(job_keys, found, strict=True) if kind}
     if context.level >= levels.LEVEL_3 and is_any_retiring(context.writer):
@@ -110,14 +109,15 @@ def _notifications(
 ) -> list[Work]:
     """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`, which says whether each job recurs."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
-    for one in ended.groups:
-        times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
-        ids, fired_ms = one.ids, one.fired_times_ms()
-        for at, job_key in enumerate(id_columns.split_ids(one.jobs)):
-            if job_key in edge_kinds:
-                instance_ms = times_ms[at] if edge_kinds[job_key] == EDGES_RECURRING else 0
-                opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
-                items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
+    batch = ended.batch
+    fields = batch.ids, batch.causes & rows.CAUSE_BITS, batch["scheduled_for_ms"], batch["fired_ms"]
+    for job_key, execution, cause, tick_ms, fired_ms in zip(
+        batch.job_keys(), *(one.tolist() for one in fields), strict=True
+    ):
+        if job_key in edge_kinds:
+            instance_ms = tick_ms if edge_kinds[job_key] == EDGES_RECURRING else 0
+            opens_ms = 0 if cause == _REPLAY else fired_ms
+            items.append(Work(kind, int.from_bytes(job_key), instance_ms, execution, outcome, opens_ms))
     # `opens_ms` is the time at which the tick first fired, in an upstream that has its own schedule. A dependent job's
     # execution may have fired much later, so its item takes that time from the job's instance.
     own = [(id_columns.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
@@ -145,8 +145,10 @@ def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
 
 def _close_items(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
     """Builds a CLOSE item for each execution's instance, if its job is in `job_keys` and has a recurring upstream."""
+    if not any(traits.depends for traits in ended.traits):
+        return []
     depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
-    waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
+    waits = context.writer.get_many(context.tables.waits, job_keys)
     recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
     return [
         Work(

@@ -317,3 +317,9 @@ def head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:
 
 def ms_if_of_shard(key: bytes, shard: int) -> int | None:
     return keys.due_ms_of(key) if key[keys.DUE_SHARD] == keys.due_shard(shard) else None
+
+
+def put_retries_at(
+    context: ApplyContext, jobs: Iterable[int], executions: Iterable[int], due_ms: Iterable[int]
+) -> None:
+    context.writer.put_same(context.tables.due, list(map(keys.due, jobs, due_ms, executions)), rows.DUE_RETRY)

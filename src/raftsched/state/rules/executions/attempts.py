@@ -4,17 +4,19 @@ A successful attempt needs no record, because it is always the last attempt and 
 """
 
 from collections.abc import Sequence
+from itertools import pairwise
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.metrics import event_counters
-from raftsched.store import keys, rows
-from raftsched.store.earlier import columns
-from raftsched.store.earlier.groups import Group
+from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import Table
 from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
-from raftsched.store.executions.table import is_kept_in_columns
+from raftsched.store.executions.batch import ExecutionBatch
+
+# The attempts of this many neighbouring executions share one row.
+_FEWEST_SHARED = 8
 
 
 def record(
@@ -41,7 +43,7 @@ def record(
         leased_ms=keys.unpack_id(execution_row[rows.EXECUTION_LEASED_MS]),
         started_ms=started_ms,
         ended_ms=ended_ms,
-        worker=_worker(context, session),
+        worker=worker_of(context, session),
         error_class=error_class,
         error=attempt_rows.cut_error(error),
         token=token,
@@ -61,25 +63,32 @@ def _make_room_among_interrupted(context: ApplyContext, execution_key: bytes) ->
             context.writer.delete(table, keys.attempt(execution_key, tokens[-1]))
 
 
-def record_failed(context: ApplyContext, failed: Sequence[Group], outcome: int, error_class: str) -> None:
-    """Records the failed attempts of many executions of one lease. `failed` has their rows from after the failure."""
+def record_failed(context: ApplyContext, failed: ExecutionBatch, outcome: int, error_class: str) -> None:
+    """Records failed attempts. `failed` has the executions in order of id, as they are after the failure."""
     event_counters.attempts_ended(context, failed, outcome)
-    session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
-    common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
-    shared, names = [], rows.pack_text(common.worker) + rows.pack_text(error_class)
-    for one in failed:
-        # The attempts of a whole segment can be stored in one shared row. An execution keeps only its newest
-        # MAX_ATTEMPTS records, but a shared row cannot be trimmed for one execution, so only the first MAX_ATTEMPTS
-        # failures are stored that way.
-        if isinstance(one, columns.Segment) and is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
-            shared.append(one)
-            continue
-        for execution_key, execution_row in one.items():
-            key = execution_key + execution_row[rows.EXECUTION_TOKEN]
-            context.writer.put(context.tables.attempts, key, attempt_rows.pack_failed(execution_row, outcome, names))
-            drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
-    if shared:
-        shared_attempts.add(context.writer, common, shared)
+    chunks, tokens, sessions = shared_attempts.chunks_of(failed), failed["token"], failed["session"].tolist()
+    workers = {session: worker_of(context, session) for session in set(sessions)}
+    items = failed.items()
+    # A run is of one chunk and one lease.
+    starts = sorted({*arrays.run_starts(chunks).tolist(), *arrays.run_starts(tokens).tolist()})
+    for start, stop in pairwise([*starts, len(failed)]):
+        common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, workers[sessions[start]], error_class, "")
+        run = failed.take(arrays.id_range(start, stop - start)) if stop - start >= _FEWEST_SHARED else None
+        # An execution keeps only its newest MAX_ATTEMPTS records, but a shared row is not trimmed for one execution, so
+        # only the first MAX_ATTEMPTS failures are stored that way.
+        if run and arrays.all_true(run["failures"] <= MAX_ATTEMPTS):
+            shared_attempts.add(context.writer, common, run)
+        else:
+            record_each(context, items[start:stop], common)
+
+
+def record_each(context: ApplyContext, failed: Sequence[tuple[bytes, bytes]], common: attempt_rows.AttemptRow) -> None:
+    """Writes a row for the attempt of each execution, given as its key and its row from after the failure."""
+    names = rows.pack_text(common.worker) + rows.pack_text(common.error_class)
+    for execution_key, execution_row in failed:
+        key = execution_key + execution_row[rows.EXECUTION_TOKEN]
+        context.writer.put(context.tables.attempts, key, attempt_rows.pack_failed(execution_row, common.outcome, names))
+        drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
 
 
 def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:
@@ -95,7 +104,7 @@ def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, ke
         context.writer.delete(table, key)
 
 
-def _worker(context: ApplyContext, session: int) -> str:
+def worker_of(context: ApplyContext, session: int) -> str:
     """Returns the name of the session's worker. Attempts store the name because they outlive their sessions."""
     row = context.sessions.get(session)
     if row is None:

@@ -8,19 +8,28 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.scheduler.queue_meters import Flow
+from raftsched.store.executions.batch import ExecutionBatch
 
 
-def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:
+def ended(context: ApplyContext, batch: ExecutionBatch, status: ExecutionState, *, are_skipped: bool = False) -> None:
     """Notifies the listeners that these executions have reached the terminal `status`.
 
     Call after writing their rows.
     """
+    executions = EndedExecutions(context.catalog, batch, are_skipped=are_skipped)
     if status == ExecutionState.SUCCEEDED:
-        context.queues.count_block(Flow.SUCCEEDED, executions.profile_counts)
+        context.queues.count_block(Flow.SUCCEEDED, executions.traits)
     for listener in context.completion_listeners:
         listener(context, executions, status)
 
 
-def one_ended(context: ApplyContext, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:
+def one_ended(
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    status: ExecutionState,
+    *,
+    is_skipped: bool = False,
+) -> None:
     """Like `ended`, for one execution."""
-    ended(context, EndedExecutions.one(execution_key, execution_row), status)
+    ended(context, ExecutionBatch.of_rows([execution_key], [execution_row]), status, are_skipped=is_skipped)

@@ -1,6 +1,6 @@
 """Decides what follows a failed attempt, a snooze or a lost lease: another attempt, or a dead letter.
 
-This is the reference path, which handles one execution at a time. failed_blocks.py is the fast path for failures.
+These functions handle one execution at a time. From level 4 on, batch_failures.py applies failures instead of `fail`.
 """
 
 from collections.abc import Sequence
@@ -63,7 +63,7 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
     is not retryable, no attempts remain, or the next attempt would exceed `max_elapsed`.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_cancelled(context, execution_key, execution_row, failure)
+        end_as_cancelled(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     context.queues.count(Flow.FAILED, profile.queue, 1)
@@ -77,7 +77,7 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
     was_last = is_last(profile, failures, failure)
     is_late = not was_last and is_too_late(profile, first_began_ms, retry_ms)
     if was_last or is_late:
-        error = _too_late_error(profile, failure.error) if is_late else failure.error
+        error = too_late_error(profile, failure.error) if is_late else failure.error
         _make_dead_letter(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
         return
     _schedule_retry(
@@ -120,7 +120,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     unless it only interrupts the attempt.
     """
     if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_cancelled(context, execution_key, execution_row, failure)
+        end_as_cancelled(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
@@ -136,7 +136,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
             execution_row,
             profile.namespace,
             first_began_ms,
-            _too_late_error(profile, _error_of(execution_row)),
+            too_late_error(profile, _error_of(execution_row)),
         )
         return
     _schedule_retry(
@@ -227,7 +227,7 @@ def without_late(
             execution_row,
             profile.namespace,
             first_began_ms,
-            _too_late_error(profile, _error_of(execution_row)),
+            too_late_error(profile, _error_of(execution_row)),
         )
     return kept_keys, kept
 
@@ -243,7 +243,7 @@ def _was_interrupted(context: ApplyContext, execution_key: bytes) -> bool:
     return latest is not None and latest.is_interrupted
 
 
-def _end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Ends an unsuccessful execution as CANCELLED, without a retry, because a cancel was requested while it ran."""
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
@@ -284,7 +284,7 @@ def is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
     return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
 
 
-def _too_late_error(profile: Profile, error: str) -> str:
+def too_late_error(profile: Profile, error: str) -> str:
     reason = f"not tried again: max_elapsed of {profile.message.max_elapsed_ms} ms is over"
     text = f"{reason}; the last error was: {error}" if error else reason
     return text.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")

@@ -9,7 +9,7 @@ from raftsched.store import keys
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.index import META_UNINDEXED, SECTION_BITS
 
-# The fixed cost of indexing one section, in units of segments (runs of executions stored together).
+# The fixed cost of indexing one section, expressed in rows.
 _SECTION_COST = 32
 
 
@@ -22,15 +22,13 @@ def is_in_progress(context: ApplyContext) -> bool:
 
 
 def index_some(context: ApplyContext, limit: int) -> None:
-    """Indexes whole sections, until about `limit` segments are done."""
+    """Indexes whole sections, until about `limit` rows are done."""
     if not is_in_progress(context):
         return
     newest = execution_index.unindexed_until(context.writer)
     while newest and limit > 0:
         first = max(1, newest >> SECTION_BITS << SECTION_BITS)
-        segments = context.executions.find([(first, newest + 1 - first)])
-        context.executions.index(segments)
-        limit -= _SECTION_COST + len(segments)
+        limit -= _SECTION_COST + context.executions.index_range(first, newest + 1 - first)
         newest = context.executions.newest_until(first - 1)
     _save_position(context, newest)
 

@@ -5,29 +5,29 @@ executions by profile (the interned job settings), so that the usage of concurre
 blocks alone.
 """
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Mapping
 from itertools import filterfalse
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.groups import Group, count_by_profile
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 
 
-def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
-    """Creates a block under the current command's token, with a deadline for each distinct run timeout.
-
-    `executions` is a column of packed ids. `profiles` counts these executions by profile id.
-    """
-    timeouts = tuple(sorted({traits.run_timeout_ms for traits in context.catalog.traits(profiles)} - {0}))
+def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
+    """Creates a block under the current command's token, with a deadline for each distinct run timeout."""
+    executions, profiles = arrays.pack(leased.ids), count_by_profile(leased)
+    columns = context.catalog.columns(leased["profile"])
+    timeouts = tuple(sorted({traits.run_timeout_ms for traits in columns.counts} - {0}))
     block = rows.LeaseRow(context.now_ms, timeouts, executions, profiles)
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
-    context.queues.count_block(Flow.LEASED, profiles)
+    context.queues.count_block(Flow.LEASED, columns.counts)
     context.limits.acquire(profiles, context.now_ms)
 
 
@@ -55,27 +55,41 @@ def count_leased(context: ApplyContext, session: int) -> int:
     return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
 
 
-def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Group] = ()) -> None:
-    """Removes `executions`, a column of packed ids, from their block.
+def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
+    """Removes `executions`, a column of packed ids, from the block with this key."""
+    ended = context.executions.read(arrays.unpack(executions))
+    _remove_from(context, key, ended)
+    _release_limits(context, ended)
 
-    Deletes the block and its deadlines if it is empty. The caller may pass the same executions as `found`. That saves a
-    read if part of a block with several profiles is removed.
-    """
+
+def end(context: ApplyContext, ended: ExecutionBatch) -> None:
+    """Removes executions of any leases from their blocks. Pass their records from before the end of the lease."""
+    tokens = ended["token"]
+    if arrays.all_true(tokens == tokens.item(0)):
+        parts = [ended]
+    else:
+        parts = [ended.take(positions) for _, positions in arrays.positions_by_value(tokens)]
+    for part in parts:
+        _remove_from(context, keys.lease(part.first("session"), part.first("token")), part)
+    _release_limits(context, ended)
+
+
+def _release_limits(context: ApplyContext, ended: ExecutionBatch) -> None:
+    context.limits_eased(context.limits.release(count_by_profile(ended)))
+
+
+def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> None:
+    """Removes executions from one block. Deletes the block and its deadlines if it is then empty."""
     block = _existing(context, key)
-    left = _without(block.executions, executions)
-    removed = len(block.executions) - len(left)
-    if removed != len(executions):
+    left = _without(block.executions, arrays.pack(ended.ids))
+    if len(block.executions) - len(left) != len(ended) * keys.ID_BYTES:
         raise ImpossibleState("an execution is leased but not in its lease block")
-    context.state.leased -= removed // keys.ID_BYTES
+    context.state.leased -= len(ended)
     session, token = keys.unpack_pair(key)
-    if context.suspects.any_leased_by(session):
-        (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
-        context.suspects.count_leased(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
-    gone = _count_by_profile(context, block, executions, found) if left or found else block.profiles
-    context.limits_eased(context.limits.release(gone))
+    context.suspects.count_leased(session, ended.first("suspicion"), -len(ended))
     if left:
         kept = dict(block.profiles)
-        for number, count in gone.items():
+        for number, count in count_by_profile(ended).items():
             if kept[number] > count:
                 kept[number] -= count
             else:
@@ -98,14 +112,9 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
     return block
 
 
-def _count_by_profile(
-    context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]
-) -> Mapping[int, int]:
-    """Counts these executions of the block by profile id."""
-    if len(block.profiles) == 1:
-        return dict.fromkeys(block.profiles, len(executions) // keys.ID_BYTES)
-    found = found or context.executions.gather(id_columns.unpack_ids(executions))
-    return count_by_profile(found)
+def count_by_profile(batch: ExecutionBatch) -> Mapping[int, int]:
+    """Counts executions by the id of their profile, in order of first appearance."""
+    return Counter(batch["profile"].tolist())
 
 
 def _without(column: bytes, gone: bytes) -> bytes:

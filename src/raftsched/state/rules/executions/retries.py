@@ -2,12 +2,16 @@
 
 from collections.abc import Sequence
 
+import numpy as np
+
 from raftsched.model.errors import ImpossibleState
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due
-from raftsched.state.rules.executions.transitions import RETRY
-from raftsched.store import keys, rows
-from raftsched.store.earlier import groups
+from raftsched.state.rules.executions.readiness import make_ready
+from raftsched.state.rules.executions.transitions import RETRY, is_in
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
 
 
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
@@ -17,23 +21,13 @@ def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: by
         raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
 
 
-def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
-    """Returns these executions to the ready queue, because their backoff has ended."""
-    places = {execution: at for at, execution in enumerate(executions)}
-    waiting = context.executions.gather(sorted(places))
-    if groups.count(waiting) != len(places):
-        raise ImpossibleState("an execution waits for its backoff though it does not exist")
-    if any(one.status not in RETRY for one in waiting):
+def make_retries_ready(context: ApplyContext, executions: Sequence[int] | Ints) -> None:
+    """Returns one or more executions to the ready queue, because their backoff has ended."""
+    waiting = context.executions.read(np.sort(arrays.ints(executions)))
+    if not arrays.all_true(is_in(waiting, RETRY)):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
-    context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])
-    lanes: dict[bytes, list[int]] = {}
-    # The executions are visited in the caller's order. That determines the order in which lanes are written, which must
-    # be the same as in the release of level 1, or the replicas' digests would differ.
-    for one in sorted(waiting, key=lambda one: places[one.ids[0]]):
-        first, *others = profiles = context.catalog.by_id(groups.profile_ids(one.heads))
-        if not others:
-            lanes.setdefault(first.lane, []).extend(one.ids)
-            continue
-        for execution, profile in zip(one.ids, profiles, strict=True):
-            lanes.setdefault(profile.lane, []).append(execution)
-    context.ready.add(lanes)
+    # A tail begins with the time of the retry, which is cleared.
+    tails = {execution: keys.pack_id(0) + tail[keys.ID_BYTES :] for execution, tail in waiting.tails.items()}
+    pending = waiting.changed(status=ExecutionState.PENDING, tails=tails)
+    context.executions.write(pending)
+    make_ready(context, pending)

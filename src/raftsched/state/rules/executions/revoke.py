@@ -2,7 +2,6 @@
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import LeaseEnded
 from raftsched.state.rules.executions import completions, lease_blocks, retries
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
@@ -55,6 +54,4 @@ def end_as_revoked(
     status = REVOKE[execution_row[_STATUS]]
     value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
     context.executions.put(execution_key, value)
-    completions.ended(
-        context, EndedExecutions.one(execution_key, value, is_skipped=is_skipped), ExecutionState.CANCELLED
-    )
+    completions.one_ended(context, execution_key, value, ExecutionState.CANCELLED, is_skipped=is_skipped)

@@ -5,16 +5,14 @@ do not, start and end are shifted together. That preserves the duration that the
 than that whole period.
 """
 
-import struct
+import numpy as np
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import id_columns, rows
+from raftsched.store import arrays, id_columns, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 
-# The start and end time of one attempt.
-_RUN = struct.Struct(">QQ")
-# The number of attempts that `_distinct` compares in one operation.
-_STRETCH = 64
 # A report that arrives more than this after its attempt ended may mean that the replicated clock jumped ahead in
 # between. Smaller jumps do not matter, because they never cause a rewind.
 _LATE_REPORT_MS = 30_000
@@ -58,22 +56,29 @@ def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
     )
 
 
+def bounded_each(context: ApplyContext, leased_ms: Ints, started_ms: Ints, ended_ms: Ints) -> tuple[Ints, Ints]:
+    """Like `bounded`, for many attempts."""
+    now_ms = context.now_ms
+    if arrays.all_true((leased_ms <= started_ms) & (started_ms <= ended_ms) & (ended_ms <= now_ms)):
+        return started_ms, ended_ms
+    leased_ms, is_known = np.minimum(leased_ms, now_ms), started_ms != 0
+    length_ms = np.minimum(np.maximum(ended_ms - started_ms, 0), now_ms - leased_ms) * is_known
+    ended_ms = np.minimum(np.maximum(ended_ms, leased_ms + length_ms), now_ms)
+    return (ended_ms - length_ms) * is_known, ended_ms
+
+
+def before_backoffs(context: ApplyContext, failed: ExecutionBatch) -> ExecutionBatch:
+    """Applies `before_backoff` to each execution."""
+    if not is_reported_late(context, min(failed["ended_ms"].tolist())):
+        return failed
+    return ExecutionBatch.of_rows(failed.execution_keys(), [before_backoff(context, row) for row in failed.rows()])
+
+
 def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:
-    """Applies `bounded` to a packed column of (start, end) pairs."""
+    """Applies `bounded` to a packed column of (start, end) pairs, as the segments of levels 1 to 3 store them."""
     if context.level < levels.LEVEL_2:
         return column
-    # Short attempts often have equal times, so a thousand pairs contain only a few distinct values.
-    runs, now_ms = set(map(_RUN.unpack, _distinct(column))), context.now_ms
-    if all(leased_ms <= started_ms <= ended_ms <= now_ms for started_ms, ended_ms in runs):
-        return column
-    moved = {run: _RUN.pack(*bounded(context, leased_ms, *run)) for run in runs}
-    return b"".join(map(moved.__getitem__, _RUN.iter_unpack(column)))
-
-
-def _distinct(column: bytes) -> set[bytes]:
-    """Returns the distinct (start, end) pairs of a column. Skips quickly over stretches of equal pairs."""
-    found: set[bytes] = set()
-    for at in range(0, len(column), _STRETCH * _RUN.size):
-        stretch, first = column[at : at + _STRETCH * _RUN.size], column[at : at + _RUN.size]
-        found.update((first,) if stretch == first * _STRETCH else id_columns.split(stretch, _RUN.size))
-    return found
+    started_ms, ended_ms = arrays.unpack(column).reshape(-1, 2).T
+    return id_columns.interleave(
+        *map(arrays.pack, bounded_each(context, arrays.ints([leased_ms]), started_ms, ended_ms))
+    )

@@ -4,6 +4,11 @@ Each mapping, such as FAIL, gives the new status byte by the current state. A mi
 illegal in that state.
 """
 
+from collections.abc import Iterable
+from functools import cache
+
+import numpy as np
+
 from raftsched.model.errors import IllegalTransition
 from raftsched.model.transitions import (
     BEGAN_AND_FAILED,
@@ -16,6 +21,8 @@ from raftsched.model.transitions import (
     ExecutionState,
     state_after,
 )
+from raftsched.store.arrays import Mask
+from raftsched.store.executions.batch import ExecutionBatch
 
 
 def _steps(*paths: tuple[Event, ...]) -> dict[int, bytes]:
@@ -34,6 +41,16 @@ def _steps(*paths: tuple[Event, ...]) -> dict[int, bytes]:
 def status(state: ExecutionState) -> bytes:
     """The status byte of a state."""
     return bytes((state,))
+
+
+def is_in(batch: ExecutionBatch, states: Iterable[int]) -> Mask:
+    """Returns whether each execution is in one of these states. For a mapping below: whether its action is legal."""
+    return _flags(*states).take(batch.records["status"])
+
+
+@cache
+def _flags(*states: int) -> Mask:
+    return np.array([state in states for state in range(max(ExecutionState) + 1)])
 
 
 IS_TERMINAL: frozenset[int] = frozenset(map(int, TERMINAL))

@@ -17,7 +17,8 @@ from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.occurrences import overlap_queue, start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.columns import segment
-from raftsched.store.earlier.groups import Group, RowGroup, picked
+from raftsched.store.earlier.groups import Group, RowGroup
+from raftsched.store.id_columns import picked
 from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)

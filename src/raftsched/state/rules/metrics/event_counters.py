@@ -4,92 +4,75 @@ Every node applies every command, but only the node that proposed a command coun
 therefore the cluster's total.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from itertools import chain, cycle, islice
-from operator import sub
+import itertools
+from collections.abc import Iterable, Iterator
+
+import numpy as np
 
 from raftsched.model.meters import OTHER
-from raftsched.model.sums import sums
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.memory.profile_columns import Traits
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.groups import Group
+from raftsched.state.memory.profile_columns import ProfileColumns, Traits
+from raftsched.store import arrays, id_columns, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.records.feed_rows import Source
 from raftsched.v1 import execution_pb2
 
 
-def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
+def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """Measures the start delay of executions that are leased for the first time.
 
-    Pass their rows from before the lease.
+    Pass their records from before the lease.
     """
-    fresh = [part for one in taken for part in one.never_leased()]
-    for (queue, due_ms), count in _due_times(context, fresh).items():
-        wait_ms = max(0, context.now_ms - due_ms)
+    fresh = taken.where(taken["token"] == 0)
+    columns = context.catalog.columns(fresh["profile"])
+    for traits, due_ms, count in _tally(columns, _due_ms(context, fresh, columns)):
+        queue, wait_ms = traits.source.queue, max(0, context.now_ms - due_ms)
         context.job_metrics.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
         context.job_metrics.timings.waits.observe(queue, context.now_ms, wait_ms, count)
 
 
-def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
-    """Counts executions by their queue and the time at which they were due.
+def _due_ms(context: ApplyContext, fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
+    """Returns the time at which each execution was due.
 
     An execution that its job's schedule did not fire, such as a trigger, a replay or a run of a dependent job, counts
     as due when it fired.
     """
-    catalog, heads = context.catalog, b"".join([one.heads for one in fresh])
-    found = catalog.traits(groups.count_by_profile(fresh))
-    if not any(traits.jitter_ms or traits.depends for traits in found) and not any(groups.causes(fresh)):
-        times_ms, counts = groups.scheduled_times_ms(heads), groups.head_counts(fresh)
-        if len(queues := {traits.source.queue for traits in found}) == 1:
-            return {(queue, due_ms): count for queue in queues for due_ms, count in sums(times_ms, counts).items()}
-        each_queue = [traits.source.queue for traits in catalog.traits_of(groups.profile_ids(heads))]
-        return sums(list(zip(each_queue, times_ms, strict=True)), counts)
-    heads = groups.head_column(fresh)
-    each = zip(
-        catalog.by_id(groups.profile_ids(heads)),
-        id_columns.unpack_ids(groups.jobs(fresh)),
-        groups.causes(fresh),
-        groups.scheduled_times_ms(heads),
-        chain.from_iterable([one.fired_times_ms() for one in fresh]),
-        strict=True,
-    )
-    return Counter(
-        (profile.source.queue, fired_ms if cause or profile.depends else profile.due_ms(job, scheduled_for_ms))
-        for profile, job, cause, scheduled_for_ms, fired_ms in each
-    )
+    due_ms = fresh["scheduled_for_ms"]
+    if any(traits.jitter_ms for traits in columns.counts):
+        each = zip(
+            context.catalog.by_id(fresh["profile"].tolist()), fresh["job"].tolist(), due_ms.tolist(), strict=True
+        )
+        due_ms = arrays.ints([profile.due_ms(job, tick_ms) for profile, job, tick_ms in each])
+    return np.where(fresh.causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
-def succeeded(context: ApplyContext, ended: Sequence[Group]) -> None:
-    _runs_ended(context, ended, "succeeded", 0)
+def _tally(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
+    """Yields (traits, value, number of executions) for each distinct pair. The values are times or durations."""
+    distinct, numbers = list(columns.counts), itertools.count()
+    # Times have 48 bits, and a command has fewer than 2 ** 15 executions, so this cannot overflow.
+    pairs = values * len(distinct) + columns.each(lambda _: next(numbers)) if len(distinct) > 1 else values
+    for pair, count in arrays.counts_by_value(pairs).items():
+        value, number = divmod(pair, len(distinct))
+        yield distinct[number], value, count
 
 
-def attempts_ended(context: ApplyContext, ended: Sequence[Group], outcome: int) -> None:
-    """Counts the failed attempts of many executions of one lease."""
-    word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
-    _runs_ended(context, ended, word, keys.unpack_id(ended[0].state[columns.LEASED_MS]))
+def succeeded(context: ApplyContext, ended: ExecutionBatch) -> None:
+    if context.is_own:
+        _runs_ended(context, ended, "succeeded", ended["started_ms"])
 
 
-def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, default_start_ms: int) -> None:
-    if not context.is_own:
-        return
-    found = context.catalog.traits(groups.count_by_profile(ended))
-    lengths_ms: Counter[tuple[Traits, int]] = Counter()
-    for one in ended:
-        each = context.catalog.traits_of(groups.profile_ids(one.head_column)) if len(found) > 1 else [*found]
-        times_ms = id_columns.unpack_ids(one.times)
-        starts_ms: Sequence[int] = times_ms[columns.STARTS]
-        if default_start_ms:
-            starts_ms = [start_ms or default_start_ms for start_ms in starts_ms]
-        runs_ms = list(map(sub, times_ms[columns.ENDS], starts_ms))
-        if len(each) == 1 and runs_ms.count(runs_ms[0]) == len(runs_ms):
-            lengths_ms[each[0], runs_ms[0]] += one.count
-        else:
-            lengths_ms.update(islice(zip(cycle(each), cycle(runs_ms)), one.count))
-    for (traits, length_ms), count in lengths_ms.items():
+def attempts_ended(context: ApplyContext, ended: ExecutionBatch, outcome: int) -> None:
+    """Counts failed attempts. `outcome` is a value of raftsched.v1.AttemptOutcome."""
+    if context.is_own:
+        word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
+        _runs_ended(context, ended, word, np.where(ended["started_ms"], ended["started_ms"], ended["leased_ms"]))
+
+
+def _runs_ended(context: ApplyContext, ended: ExecutionBatch, outcome: str, started_ms: Ints) -> None:
+    for traits, length_ms, count in _tally(context.catalog.columns(ended["profile"]), ended["ended_ms"] - started_ms):
         _finished(context, traits.source, outcome, length_ms, count)
 
 
@@ -109,7 +92,7 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own and not ended.are_skipped:
         outcome = status.name.lower()
-        for traits, count in context.catalog.traits(ended.profile_counts).items():
+        for traits, count in ended.traits.items():
             context.job_metrics.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
 
 
@@ -126,10 +109,10 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
     The namespace of a deleted execution is unknown, so its reports count under the catch-all label value OTHER.
     """
     if context.is_own and (wanted := sorted(set(execution_ids))):
-        found = context.executions.find(columns.ranges(wanted))
-        for traits, count in context.catalog.traits(groups.count_by_profile(found)).items():
+        found, _ = context.executions.find(arrays.unpack(id_columns.pack_ids(wanted)))
+        for traits, count in context.catalog.columns(found["profile"]).counts.items():
             context.job_metrics.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
-        if gone := len(wanted) - groups.count(found):
+        if gone := len(wanted) - len(found):
             context.job_metrics.stale_results.of((OTHER,), context.now_ms).add(gone)
 
 

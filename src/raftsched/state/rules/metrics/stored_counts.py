@@ -39,7 +39,7 @@ def apply_changes(context: ApplyContext) -> None:
     for change in context.feed.changes:
         match change.type:
             case event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED if _watches_any(context):
-                for job_key in _find(context, WATCHED, id_columns.split_ids(change.jobs)):
+                for job_key in _find(context, WATCHED, change.executions.job_keys()):
                     update_job(context, job_key, has_succeeded=True)
             case event_pb2.EVENT_TYPE_JOB_DELETED:
                 for job_key in _find(context, PAUSED, change.job_keys) | _find(context, WATCHED, change.job_keys):

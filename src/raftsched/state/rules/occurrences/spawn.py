@@ -11,10 +11,13 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.executions.transitions import status
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.columns import segment
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import execution_pb2
 
-_PENDING = status(ExecutionState.PENDING)
+# The fields of a new execution's row that follow the time of its firing.
+_UNLEASED = rows.changed_execution(bytes(rows.EXECUTION_BYTES), status=status(ExecutionState.PENDING))[
+    rows.EXECUTION_FIRED_MS.stop :
+]
 _JOB_FIRED = bytes((rows.JOB_FIRED,))
 _OUT_OF_ORDER = bytes((keys.EXTRA_OUT_OF_ORDER,))
 _DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
@@ -46,9 +49,7 @@ def spawn(
         + profile
         + keys.pack_id(context.now_ms)
     )
-    unleased = bytes(rows.EXECUTION_STATUS - len(head))
-    rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
-    context.executions.put(execution_key, head + unleased + _PENDING + rest)
+    context.executions.add(execution_key, head + _UNLEASED)
     if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
         # The tick entered the overlap queue while the clock was ahead, and the clock has been rewound since.
         # ran_ahead.py has flagged the tick as fired, and must now index its execution.
@@ -68,7 +69,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
         return ()
     now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
     job_keys: list[bytes] = []
-    job_rows, heads, index_keys, ranges = [], [], [], []
+    job_rows, execution_rows, index_keys, ranges = [], [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
         ranges.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
         execution_keys = id_columns.pack_id_range(first + len(job_keys), len(alike))
@@ -81,11 +82,11 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
                 job_rows.append(join((_JOB_FIRED, execution_key, now, job_row[rows.JOB_AFTER_SCHEDULED_FOR])))
             job_keys.append(job_key)
             previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
-            heads.append(join((previous, time, _DEPENDENCY, payload_bytes, profile)))
+            execution_rows.append(join((job_key, previous, time, _DEPENDENCY, payload_bytes, profile, now, _UNLEASED)))
             index_keys.append(join((job_key, _OUT_OF_ORDER, time, execution_key)))
-    state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
     context.state.executions += len(met)
-    context.executions.put_groups([segment(first, b"".join(job_keys), heads, state)])
+    batch = ExecutionBatch.of_rows(id_columns.pack_id_range(first, len(met)), execution_rows)
+    context.executions.append(batch)
     context.writer.put_many(context.tables.jobs, job_keys, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
     context.ready.add_ranges(ranges)

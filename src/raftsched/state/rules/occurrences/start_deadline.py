@@ -13,8 +13,7 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import count_by_profile
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
@@ -37,13 +36,13 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
         context.writer.put(context.tables.deadlines, key, b"")
 
 
-def watch_again(context: ApplyContext, released: Sequence[Segment]) -> None:
+def watch_again(context: ApplyContext, released: ExecutionBatch) -> None:
     """Sets the timers again for executions that a worker released unstarted.
 
     A timer that expired while its execution was leased has been deleted without effect.
     """
-    if any(traits.start_deadline_ms for traits in context.catalog.traits(count_by_profile(released))):
-        for execution_key, execution_row in [item for one in released for item in one.items()]:
+    if any(traits.start_deadline_ms for traits in context.catalog.columns(released["profile"]).counts):
+        for execution_key, execution_row in released.items():
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
             watch(
                 context,

@@ -1,4 +1,4 @@
-"""Fails many executions of one lease at once: the fast path of failures.py, which must give the same result.
+"""Fails many executions of one lease at once, at levels 2 and 3. The result must be that of `failures.fail`.
 
 Executions with consecutive ids and the same backoff stay in one segment (a run of executions stored as columns), so
 leasing them again is as cheap as their first lease.
@@ -13,16 +13,20 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, failures, lease_blocks, run_times
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL
+from raftsched.state.rules.metrics import event_counters
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
 from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.executions import is_kept_in_columns
 from raftsched.store.earlier.groups import Group, RowGroup
+from raftsched.store.executions import shared_attempts
+from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow
 from raftsched.store.executions.similar_texts import Texts
+from raftsched.store.id_columns import picked
 
 # Sentinels for the time of the next attempt: there is no retry; the retry would exceed `max_elapsed`; the time differs
 # between executions because of jitter.
@@ -56,7 +60,7 @@ def _leased(context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequen
     token = keys.pack_id(block.token)
     return [
         one
-        for whole in context.executions.gather(asked)
+        for whole in context.executions.earlier.gather(asked)
         for one in (columns.within_chunks([whole]) if isinstance(whole, Segment) else whole.by_lease())
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
@@ -80,7 +84,7 @@ def _failed(
         if any(heads):
             retried = group.some(list(compress(range(group.count), heads)))
             places = [bisect_left(asked, execution) for execution in retried.ids]
-            runs = groups.picked(id_columns.split(times, columns.TIMES_BYTES), places)
+            runs = picked(id_columns.split(times, columns.TIMES_BYTES), places)
             yield retried.failed(FAIL[group.status], runs, map(add, filter(None, heads), map(errors.text, places)))
     for whole in sorted(segments, key=columns.first):
         first_began_ms = whole.first_began_ms or leased_ms
@@ -149,13 +153,27 @@ class _Policy:
 
 
 def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str]) -> None:
-    lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed), failed)
-    context.queues.count_block(Flow.FAILED, groups.count_by_profile(failed))
-    attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
-    context.executions.put_groups(failed, ended_by_ms=context.now_ms)
+    batch, outcome = groups.as_batch(failed), failures.outcome_of(classes)
+    lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed))
+    context.queues.count_block(Flow.FAILED, context.catalog.columns(batch["profile"]).counts)
+    event_counters.attempts_ended(context, batch, outcome)
+    worker = attempts.worker_of(context, batch.first("session"))
+    _record_attempts(context, failed, AttemptRow(0, outcome, 0, 0, 0, worker, classes[0] if classes else "", ""))
+    context.executions.earlier.put_groups(failed, ended_by_ms=context.now_ms)
     due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
     dead = groups.segments([one for one in failed if one.status == ExecutionState.DEAD_LETTER])
     for one in dead:
         failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
     if dead:
-        completions.ended(context, EndedExecutions(dead), ExecutionState.DEAD_LETTER)
+        completions.ended(context, groups.as_batch(dead), ExecutionState.DEAD_LETTER)
+
+
+def _record_attempts(context: ApplyContext, failed: Sequence[Group], common: AttemptRow) -> None:
+    shared = []
+    for one in failed:
+        if isinstance(one, Segment) and is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
+            shared.append(one)
+        else:
+            attempts.record_each(context, one.items(), common)
+    if shared:
+        shared_attempts.add_segments(context.writer, common, shared)

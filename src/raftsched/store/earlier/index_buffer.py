@@ -1,0 +1,84 @@
+"""Updates the execution index (store/executions/index.py) from segments and row groups, as level 3 does."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.store.earlier.columns import Segment
+from raftsched.store.earlier.groups import Group
+from raftsched.store.executions.index import KINDS, RESOLVED, SECTION_BITS, change_ms, is_resolved, write_sections
+from raftsched.store.writer import Writer
+
+_SECTION = 1 << SECTION_BITS
+_UNCHANGED = b"\xff"
+# For each kind, a translation table that turns that kind's byte into b"1" and every other byte into b"0".
+_DIGITS = {kind: b"0" * kind + b"1" + b"0" * (255 - kind) for kind in (0, *KINDS)}
+_SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
+
+
+class GroupIndexBuffer:
+    """Buffers changes to the index, and writes each section once before the commit. Only the core thread uses it.
+
+    Without the buffer, a lease of scattered executions would rewrite a section for nearly every execution.
+
+    Invariant: the resulting rows do not depend on when the buffer is flushed. Replicas commit, and so flush, after
+    different log entries, and must still end up with the same rows.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        # By section: a byte for each execution, with its new kind (0: in no bitmap) or _UNCHANGED.
+        self._new_kinds: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
+        # By section: the times that its spans must enclose.
+        self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
+
+    def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
+        """Records the current state of these executions. `ended_by_ms` is an optional upper bound on their end times.
+
+        Each dead letter must be passed as a `Segment` of its own, because its kind and its time are read from its row.
+        """
+        new_kinds, times_ms = self._new_kinds, self._times_ms
+        for one in changed:
+            if isinstance(one, Segment):
+                kind, span = summary(one, ended_by_ms)
+                first, end = one.first, one.first + one.count
+                while first < end:
+                    section, at = divmod(first, _SECTION)
+                    size = min(end - first, _SECTION - at)
+                    new_kinds[section][at : at + size] = bytes((kind,)) * size
+                    times_ms[section] += span
+                    first += size
+                continue
+            status, span = one.status, one.span_ms(ended_by_ms)
+            for kind, ids in (
+                ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
+            ):
+                for execution in ids:
+                    new_kinds[execution >> SECTION_BITS][execution % _SECTION] = kind
+            for section in {execution >> SECTION_BITS for execution in one.ids}:
+                times_ms[section] += span
+        self._writer.defer(self.write)
+
+    def write(self) -> None:
+        kinds = {
+            section: {
+                kind: int(new_kinds.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in new_kinds
+            }
+            for section, new_kinds in self._new_kinds.items()
+        }
+        with self._writer.uncounted():
+            write_sections(self._writer, kinds, self._times_ms)
+        self._new_kinds.clear()
+        self._times_ms.clear()
+
+
+def summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
+    """Returns a segment's kind (0 if it is in no bitmap), and bounds on its executions' `change_ms`."""
+    status = one.status
+    if not one.extra:
+        return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
+    if status != _DEAD_LETTER:
+        return status, one.span_ms(ended_by_ms)
+    (execution_row,) = one.rows()
+    time_ms = change_ms(execution_row)
+    return RESOLVED if is_resolved(execution_row) else status, (time_ms, time_ms)

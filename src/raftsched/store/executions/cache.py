@@ -1,0 +1,63 @@
+"""Keeps the recently written executions in memory, so that a lease need not read a block for each of its executions."""
+
+from raftsched.store import arrays
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions.batch import RECORD, ExecutionBatch
+from raftsched.store.id_cache import IdCache
+
+# The bounds on the number of slots, which take 95 bytes each.
+FEWEST_SLOTS, MOST_SLOTS = 1 << 16, 1 << 21
+# Once tails of this size have been added, all executions with tails are evicted.
+MOST_TAIL_BYTES = 32 << 20
+_TAIL_OVERHEAD_BYTES = 120
+# A cache that is this many times as large as it should be shrinks, which empties it.
+_OVERSIZED = 32
+
+
+class ExecutionCache:
+    """A write-through cache, owned by the core thread. No decision may depend on what it holds.
+
+    Invariant: if an execution is in `_records` and has a tail, that is in `_tails`.
+    """
+
+    def __init__(self) -> None:
+        self._records = IdCache(RECORD, FEWEST_SLOTS)
+        self._tails: dict[int, bytes] = {}
+        self._added_tail_bytes = 0
+
+    def fit(self, backlog: int) -> None:
+        """Sizes the cache for this many ready and leased executions."""
+        wanted = 2 << backlog.bit_length()
+        size = min(max(wanted, FEWEST_SLOTS), MOST_SLOTS)
+        if size > self._records.size or (size < self._records.size and wanted * _OVERSIZED <= self._records.size):
+            self._records.resize(size)
+
+    def row(self, execution: int) -> bytes | None:
+        record = self._records.get_one(execution)
+        return record and record + self._tails.get(execution, b"")
+
+    def find(self, ids: Ints) -> tuple[ExecutionBatch, Mask]:
+        """Returns those of the executions that are cached, and whether each id is."""
+        records, is_cached = self._records.get(ids)
+        tails = {execution: self._tails[execution] for execution in self._with_tails(ids)}
+        return ExecutionBatch(ids, records, tails).where(is_cached), is_cached
+
+    def put(self, batch: ExecutionBatch) -> None:
+        self._records.put(batch.ids, batch.records)
+        self._forget_tails(batch.ids)
+        self._tails.update(batch.tails)
+        self._added_tail_bytes += sum(map(len, batch.tails.values())) + _TAIL_OVERHEAD_BYTES * len(batch.tails)
+        if self._added_tail_bytes > MOST_TAIL_BYTES:
+            self._records.forget(arrays.ints(list(self._tails)))
+            self._tails, self._added_tail_bytes = {}, 0
+
+    def forget(self, ids: Ints) -> None:
+        self._records.forget(ids)
+        self._forget_tails(ids)
+
+    def _forget_tails(self, ids: Ints) -> None:
+        for execution in self._with_tails(ids):
+            del self._tails[execution]
+
+    def _with_tails(self, ids: Ints) -> list[int]:
+        return list(filter(self._tails.__contains__, ids.tolist())) if self._tails else []

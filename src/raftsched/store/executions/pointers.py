@@ -1,0 +1,202 @@
+"""The *pointer* of each execution: the number of the block with its current state, and its status in the low byte.
+
+    execution_pointers: (id // PAGE_IDS u64) -> a *page*: the pointer of each of its ids, 0 if there is no execution.
+        A page with few executions has an (offset, pointer) pair for each instead, and an empty page has no row.
+    pointer_log: sequence u64 -> (id, pointer) pairs, oldest first
+
+Fair scheduling leases from all over a backlog, so changing the pages at once would dirty one for nearly every
+execution. A changed pointer is therefore appended to the *log*, which overrides the pages. A *checkpoint* moves the log
+into the pages, once that rewrites only one page for every ENTRIES_PER_PAGE entries.
+
+Invariant: an execution exists exactly if it has a pointer in its page. Creating and deleting, which go in order of id,
+bypass the log.
+"""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints
+from raftsched.store.cursors import seek_back
+from raftsched.store.environment import Reads
+from raftsched.store.writer import Writer
+
+STATUS_BITS = 8
+# A full page, with LMDB's header, fits into 4 KiB.
+PAGE_IDS = 500
+ENTRIES_PER_PAGE = 16
+# A checkpoint waits for at least this many entries, which share its fixed cost.
+FEWEST_ENTRIES = 512
+# A log that touches this many pages is not left to grow. That bounds the time of a checkpoint, and of reading the log.
+MOST_PAGES = 4_096
+
+# Little-endian, so that common processors need not convert the pages.
+_NUMBER = np.dtype("<i8")
+_PAIR = np.dtype([("key", _NUMBER), ("pointer", _NUMBER)])
+_PAGE_BYTES = PAGE_IDS * _NUMBER.itemsize
+_MOST_PAIRS = PAGE_IDS // 4
+# Entries join the log's last row until it has this size, so that readers fetch few rows.
+_LOG_ROW_BYTES = 1_000
+
+
+class _Log:
+    """A copy of the table `pointer_log`, as two parallel columns. All readers of one transaction share it."""
+
+    def __init__(self, reads: Reads) -> None:
+        entries = np.frombuffer(b"".join(reads.cursor(reads.tables.pointer_log).iternext(keys=False)), _PAIR)
+        self.ids, self.pointers = arrays.Growing(entries["key"]), arrays.Growing(entries["pointer"])
+
+
+class PointerReader:
+    def __init__(self, reads: Reads) -> None:
+        self._reads = reads
+        self._table = reads.tables.execution_pointers
+
+    @property
+    def _log(self) -> _Log:
+        found: _Log | None = self._reads.shared.get(_Log)
+        if found is None:
+            found = self._reads.shared[_Log] = _Log(self._reads)
+        return found
+
+    def get(self, execution: int) -> int:
+        """Returns an execution's pointer, or 0."""
+        page, offset = divmod(execution, PAGE_IDS)
+        if (value := self._reads.get(self._table, keys.pack_id(page))) is None:
+            return 0
+        log = self._log
+        if log.ids and (at := (log.ids.values == execution).tobytes().rfind(1)) >= 0:
+            return log.pointers.values.item(at)
+        return int.from_bytes(_full(value)[offset * _NUMBER.itemsize : (offset + 1) * _NUMBER.itemsize], "little")
+
+    def get_many(self, ids: Ints) -> Ints:
+        pointers, log = self.in_pages(ids), self._log
+        if log.ids and len(ids):
+            logged = log.ids.values
+            near = ((logged >= ids.min()) & (logged <= ids.max())).nonzero()[0]
+            if len(near):
+                latest = near[arrays.last_positions(logged[near])]
+                entries = latest.take(logged[latest].searchsorted(ids), mode="clip")
+                return np.where(logged[entries] == ids, log.pointers.values[entries], pointers)
+        return pointers
+
+    def in_pages(self, ids: Ints) -> Ints:
+        """Returns the pointers as of the last checkpoint."""
+        _, pointers, places = self._read_pages(ids)
+        return pointers[places]
+
+    def _read_pages(self, ids: Ints) -> tuple[list[bytes], Ints, Ints]:
+        """Returns the keys of the pages of these ids, those pages as one array, and the position of each id in it."""
+        of_each, offsets = np.divmod(ids, PAGE_IDS)
+        pages = arrays.distinct(of_each)
+        page_keys = arrays.as_keys(pages)
+        joined = bytearray().join(map(_full, map(self._reads.cursor(self._table).get, page_keys)))
+        return page_keys, np.frombuffer(joined, _NUMBER), pages.searchsorted(of_each) * PAGE_IDS + offsets
+
+    def ids_from(self, first: int) -> Iterator[Ints]:
+        """Yields the existing ids from `first` on, a page at a time."""
+        cursor = self._reads.cursor(self._table)
+        for key, value in cursor.iternext() if cursor.set_range(keys.pack_id(first // PAGE_IDS)) else ():
+            ids = _ids_of(key, value)
+            yield ids[ids >= first]
+
+    def newest_until(self, execution: int) -> int:
+        """Returns the highest existing id that is at most `execution`, or 0."""
+        cursor = self._reads.cursor(self._table)
+        for key, value in cursor.iterprev() if seek_back(cursor, keys.pack_id(execution // PAGE_IDS)) else ():
+            ids = _ids_of(key, value)
+            if len(ids := ids[ids <= min(execution, ids.item(-1))]):
+                return ids.item(-1)
+        return 0
+
+
+class Pointers(PointerReader):
+    """Changes the pointers, on the core thread.
+
+    Whatever drops pointers returns them, so that the caller can free their blocks.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        super().__init__(writer)
+        self._writer = writer
+        # The numbers of the pages for which the log has an entry.
+        self._logged_pages: set[int] = set((self._log.ids.values // PAGE_IDS).tolist())
+
+    @property
+    def log_entries(self) -> int:
+        return len(self._log.ids)
+
+    @property
+    def needs_checkpoint(self) -> bool:
+        pages = len(self._logged_pages)
+        return self.log_entries >= max(FEWEST_ENTRIES, ENTRIES_PER_PAGE * pages) or pages >= MOST_PAGES
+
+    def create(self, ids: Ints, pointers: Ints) -> None:
+        self._exchange(ids, pointers)
+
+    def change(self, ids: Ints, pointers: Ints) -> None:
+        """Changes the pointers of existing executions."""
+        log, table = self._log, self._writer.tables.pointer_log
+        log.ids.extend(ids)
+        log.pointers.extend(pointers)
+        self._logged_pages.update((ids // PAGE_IDS).tolist())
+        cursor = self._writer.cursor(table)
+        key, value = cursor.item() if cursor.last() else (keys.pack_id(0), b"")
+        if len(value) >= _LOG_ROW_BYTES:
+            key, value = keys.pack_id(keys.unpack_id(key) + 1), b""
+        self._writer.put(table, key, value + _pack_pairs(ids, pointers))
+
+    def delete(self, ids: Ints) -> Ints:
+        dropped = [] if self._logged_pages.isdisjoint((ids // PAGE_IDS).tolist()) else [self.checkpoint()]
+        return np.concatenate((*dropped, self._exchange(ids, np.zeros_like(ids))))
+
+    def checkpoint(self) -> Ints:
+        """Moves the log, which must have entries, into the pages."""
+        ids, pointers, table = self._log.ids.values, self._log.pointers.values, self._writer.tables.pointer_log
+        self._writer.delete_adjacent(table, list(self._writer.cursor(table).iternext(values=False)))
+        del self._writer.shared[_Log]
+        self._logged_pages.clear()
+        latest = arrays.last_positions(ids)
+        # What remains in `pointers` is dropped: the earlier entries of each id, and its pointer from the page.
+        pointers[latest] = self._exchange(ids[latest], pointers[latest])
+        return pointers
+
+    def _exchange(self, ids: Ints, pointers: Ints) -> Ints:
+        """Writes the pointers of distinct ids into their pages, and returns the former ones."""
+        page_keys, joined, places = self._read_pages(ids)
+        former, joined[places] = joined[places], pointers
+        # The digest covers the change instead of the pages, which may be a hundred times as large.
+        self._writer.note(self._table, _pack_pairs(ids, pointers))
+        for key, page in zip(page_keys, joined.reshape(-1, PAGE_IDS), strict=True):
+            if np.count_nonzero(page) > _MOST_PAIRS:
+                self._writer.put_noted(self._table, key, page.tobytes())
+            elif len(offsets := page.nonzero()[0]):
+                self._writer.put_noted(self._table, key, _pack_pairs(offsets, page[offsets]))
+            else:
+                self._writer.delete(self._table, key)
+        return former
+
+
+def _pack_pairs(numbers: Ints, pointers: Ints) -> bytes:
+    pairs = np.empty(len(numbers), _PAIR)
+    pairs["key"], pairs["pointer"] = numbers, pointers
+    return pairs.tobytes()
+
+
+def _full(value: bytes | None) -> bytes:
+    """Returns a stored page, or a missing one, with a pointer for each id."""
+    if value is None:
+        return bytes(_PAGE_BYTES)
+    if len(value) == _PAGE_BYTES:
+        return value
+    if len(value) % _PAIR.itemsize:
+        raise StoreCorrupt(f"a page of execution pointers has {len(value)} bytes")
+    page, pairs = np.zeros(PAGE_IDS, _NUMBER), np.frombuffer(value, _PAIR)
+    page[pairs["key"]] = pairs["pointer"]
+    return page.tobytes()
+
+
+def _ids_of(key: bytes, value: bytes) -> Ints:
+    return np.frombuffer(_full(value), _NUMBER).nonzero()[0] + keys.unpack_id(key) * PAGE_IDS

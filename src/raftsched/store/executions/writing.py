@@ -1,0 +1,237 @@
+"""Writes executions: appends their new states as a block, points them at it, and frees the blocks that they leave.
+
+    block_references: block u64 -> the number of its records that still have a pointer u64
+
+A block has a row there only while it holds *garbage*: records of executions that have since changed or been deleted.
+The block is deleted with its last reference. If some executions stay, `compact` rewrites it without the garbage, so
+that they keep neither their neighbours' results nor their space.
+
+A record that an entry of the pointer log has replaced stays referenced until the checkpoint. Invariant: no entry of
+that log points to a block with garbage, because such a block is newer than the last checkpoint.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.earlier.executions import GroupWriter
+from raftsched.store.executions import blocks
+from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.cache import ExecutionCache
+from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
+from raftsched.store.executions.table import ExecutionReader, in_order
+from raftsched.store.id_ranges import ranges_in
+from raftsched.store.meta import meta_keys
+from raftsched.store.writer import Writer
+
+_SUCCEEDED = int(ExecutionState.SUCCEEDED)
+# The fixed cost of compacting a block, expressed in records.
+_BLOCK_COST = 64
+
+
+class Events(Protocol):
+    """Is told of every transition. An execution's event type is its new status. See state/memory/feed.py."""
+
+    def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None: ...
+
+    def executions(self, event_type: int, batch: ExecutionBatch) -> None: ...
+
+
+class Executions(ExecutionReader):
+    """Reads and writes executions in the write transaction, on the core thread, and maintains their index.
+
+    Rules that decide about one execution at a time use `add` and `put`, which only stage the row. `flush` then writes
+    the staged rows as one batch. It runs after each command, and before whatever else must see them in the store.
+    Flushing determines the blocks, so code that runs on only one replica may call `get`, `get_many`, `find` and `read`,
+    which do not flush, and nothing else.
+    """
+
+    earlier_type = GroupWriter
+
+    def __init__(self, writer: Writer, events: Events) -> None:
+        self._reads = self._writer = writer
+        self._events = events
+        self._pointers: Pointers = Pointers(writer)
+        self._index = execution_index.IndexBuffer(writer)
+        self.cache = ExecutionCache()
+        self.earlier: GroupWriter = self.earlier_type(writer)
+        # No execution with a higher id is in a form of levels 1 to 3.
+        self._newest_earlier = self.earlier.newest_until(keys.MAX_ID)
+        # The staged rows of new and of stored executions, by key. No key is in both, and both are empty between
+        # commands.
+        self._added: dict[bytes, bytes] = {}
+        self._changed: dict[bytes, bytes] = {}
+
+    # --- reading ---
+
+    def get(self, execution_key: bytes) -> bytes | None:
+        return (
+            self._staged(execution_key) or self.cache.row(int.from_bytes(execution_key)) or super().get(execution_key)
+        )
+
+    def find(self, ids: Ints) -> tuple[ExecutionBatch, Mask]:
+        cached, is_cached = self.cache.find(ids)
+        parts = [cached] if len(cached) == len(ids) else [cached, super().find(ids[~is_cached])[0]]
+        if self._added or self._changed:
+            staged = {key: row for key in arrays.as_keys(ids) if (row := self._staged(key))}
+            stored = ExecutionBatch.joined(parts)
+            others = arrays.ints([at for at, key in enumerate(stored.execution_keys()) if key not in staged])
+            parts = [stored.take(others), _batch_of(staged)]
+        return (cached, is_cached) if len(parts) == 1 else in_order(parts, ids)
+
+    def _staged(self, execution_key: bytes) -> bytes | None:
+        return self._changed.get(execution_key) or self._added.get(execution_key)
+
+    def statuses(self, ids: Ints) -> Ints:
+        self.flush()
+        return super().statuses(ids)
+
+    def newest_until(self, execution: int) -> int:
+        self.flush()
+        return super().newest_until(execution)
+
+    def scan(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        self.flush()
+        return super().scan(start)
+
+    # --- writing ---
+
+    def append(self, batch: ExecutionBatch) -> None:
+        """Stores one or more new executions."""
+        self.flush()
+        self._events.executions(batch.first("status"), batch)
+        self._create(batch, ())
+
+    def write(self, batch: ExecutionBatch, results: Sequence[bytes] = ()) -> None:
+        """Stores one or more executions that have entered the same status, with any stored results."""
+        self.flush()
+        self._events.executions(batch.first("status"), batch)
+        self._replace(batch, results)
+
+    def add(self, execution_key: bytes, execution_row: bytes) -> None:
+        """Stages a new execution."""
+        self._added[execution_key] = execution_row
+        self.put(execution_key, execution_row)
+
+    def put(self, execution_key: bytes, execution_row: bytes, *, same_state: bool = False) -> None:
+        """Stages the new row of an existing execution, which keeps its result. With `same_state`, there is no event."""
+        if not same_state:
+            self._events.execution(execution_row[rows.EXECUTION_STATUS], execution_key, execution_row)
+        (self._added if execution_key in self._added else self._changed)[execution_key] = execution_row
+        self._writer.written_rows += 1
+
+    def put_many(
+        self, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], *, same_state: bool = False
+    ) -> None:
+        for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+            self.put(execution_key, execution_row, same_state=same_state)
+
+    def flush(self) -> None:
+        if added := self._added:
+            self._added = {}
+            self._create(_batch_of(added), ())
+        if changed := self._changed:
+            self._changed = {}
+            results = [
+                self.result(key) if row[rows.EXECUTION_STATUS] == _SUCCEEDED else b"" for key, row in changed.items()
+            ]
+            self._replace(_batch_of(changed), results)
+
+    def _create(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
+        self._pointers.create(batch.ids, self._append_blocks(batch, results))
+
+    def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
+        if self._newest_earlier and (earlier := self._remove_earlier(batch.ids)):
+            # This is the whole migration to level 4: an execution moves into a block when it next changes.
+            self._create(earlier, ())
+        self._pointers.change(batch.ids, self._append_blocks(batch, results))
+        if self._pointers.needs_checkpoint:
+            self.checkpoint()
+
+    def _append_blocks(self, batch: ExecutionBatch, results: Sequence[bytes]) -> Ints:
+        """Returns the executions' new pointers."""
+        table = self._writer.tables.execution_blocks
+        cursor, pointers, start = self._writer.cursor(table), batch["status"], 0
+        newest = keys.unpack_id(cursor.key()) if cursor.last() else 0
+        for number, (part, its_results) in enumerate(blocks.split(batch, results), newest + 1):
+            self._writer.put(table, keys.pack_id(number), blocks.pack(part, its_results))
+            pointers[start : start + len(part)] += number << STATUS_BITS
+            start += len(part)
+        self.cache.put(batch)
+        self._index.note(batch)
+        return pointers
+
+    def _remove_earlier(self, ids: Ints) -> ExecutionBatch:
+        """Removes and returns those of the executions that are in a form of levels 1 to 3."""
+        ids = ids[ids <= self._newest_earlier]
+        return self.earlier.remove(ids[self._pointers.in_pages(ids) == 0]) if len(ids) else ExecutionBatch.joined(())
+
+    def index_range(self, first: int, count: int) -> int:
+        """Adds the executions with these ids to the index. Returns the cost, in rows."""
+        self.flush()
+        found, _ = self.find(arrays.id_range(first, count))
+        self._index.note(found)
+        return len(found)
+
+    # --- freeing ---
+
+    def delete(self, execution_keys: Sequence[bytes]) -> None:
+        """Deletes executions, which must exist and be in order of id."""
+        self._remove(execution_keys)
+        meta = self._writer.tables.meta
+        before = int.from_bytes(self._writer.get(meta, meta_keys.META_REMOVED) or b"")
+        self._writer.put(meta, meta_keys.META_REMOVED, keys.pack_id(before + len(execution_keys)))
+
+    def _remove(self, execution_keys: Sequence[bytes]) -> None:
+        self.flush()
+        ids = arrays.unpack(b"".join(execution_keys))
+        self._remove_earlier(ids)
+        dropped = self._pointers.delete(ids)
+        self._unreference(dropped[dropped != 0])
+        self.cache.forget(ids)
+        self._index.write()
+        spans = [(first, first + count) for first, count in ranges_in(ids.tolist())]
+        execution_index.forget(self._writer, spans, self.newest_until)
+        self._writer.written_rows += len(ids)
+
+    @property
+    def has_long_log(self) -> bool:
+        """Whether the pointer log is long enough to slow readers down."""
+        return self._pointers.log_entries >= FEWEST_ENTRIES
+
+    def checkpoint(self) -> None:
+        self._unreference(self._pointers.checkpoint())
+
+    def _unreference(self, dropped: Ints) -> None:
+        writer, tables = self._writer, self._writer.tables
+        for number, count in arrays.counts_by_value(dropped >> STATUS_BITS).items():
+            key = keys.pack_id(number)
+            stored = writer.get(tables.block_references, key)
+            if left := (keys.unpack_id(stored) if stored else self._block(number).count) - count:
+                writer.put(tables.block_references, key, keys.pack_id(left))
+            else:
+                writer.delete(tables.block_references, key)
+                writer.delete(tables.execution_blocks, key)
+
+    @property
+    def has_garbage(self) -> bool:
+        return self._writer.has_rows(self._writer.tables.block_references)
+
+    def compact(self, limit: int) -> None:
+        """Rewrites the oldest blocks with garbage, until it has examined about `limit` records. No pointer changes."""
+        writer, tables = self._writer, self._writer.tables
+        while limit > 0 and (cursor := writer.cursor(tables.block_references)).first():
+            key = cursor.key()
+            block = self._block(number := keys.unpack_id(key))
+            kept = (self._pointers.in_pages(block.ids) >> STATUS_BITS == number).nonzero()[0]
+            results = list(map(block.result, kept.tolist()))
+            writer.put(tables.execution_blocks, key, blocks.pack(block.executions(kept), results))
+            writer.delete(tables.block_references, key)
+            limit -= _BLOCK_COST + block.count
+
+
+def _batch_of(staged: dict[bytes, bytes]) -> ExecutionBatch:
+    return ExecutionBatch.of_rows(list(staged), list(staged.values()))
