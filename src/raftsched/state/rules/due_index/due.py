@@ -16,11 +16,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import accumulate, chain, islice, pairwise, repeat, takewhile
+from typing import NamedTuple
 
 import lmdb
 
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.earlier import columns
 from raftsched.store.earlier.groups import Group, RowGroup
@@ -323,3 +325,29 @@ def put_retries_at(
     context: ApplyContext, jobs: Iterable[int], executions: Iterable[int], due_ms: Iterable[int]
 ) -> None:
     context.writer.put_same(context.tables.due, list(map(keys.due, jobs, due_ms, executions)), rows.DUE_RETRY)
+
+
+class DueBatch(NamedTuple):
+    """What was taken from the index: jobs with their due times, and the executions whose backoff has ended.
+
+    Both are in order of due time and id.
+    """
+
+    jobs: Ints
+    due_ms: Ints
+    retries: Ints
+
+
+def take_arrays(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[DueBatch, bool]:
+    taken, more = take(context, shards, limit)
+    return _as_arrays(taken), more
+
+
+def take_named(context: ApplyContext, column: bytes) -> DueBatch:
+    named = [key for key in id_columns.split(column, keys.DUE_BYTES) if keys.due_ms_of(key) <= context.now_ms]
+    return _as_arrays(Taken.of(sorted(remove_named(context, named).items(), key=_order)))
+
+
+def _as_arrays(taken: Taken) -> DueBatch:
+    due_ms = arrays.ints([keys.due_ms_of(place) for place in taken.places])
+    return DueBatch(arrays.unpack(b"".join(taken.jobs)), due_ms, arrays.ints(taken.retries))
