@@ -46,7 +46,7 @@ def run_raftsched(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
     """Measures one run of raftsched, with new nodes and workers. Raises RuntimeError if the run fails."""
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as directory:
         if arguments.midnight:
-            mixed = midnight.one_run(mixed_load(jobs), Path(directory) / "cluster")
+            mixed = midnight.one_run(mixed_load(jobs), Path(directory) / "cluster", midnight.Setup(arguments.nodes))
             return {**mixed, "jobs": jobs, "cpu_us_per_execution": mixed["cpu_us_per_execution"]["total"]}
         command = [sys.executable, "-m", "bench.hot_bucket", f"--jobs={jobs}", f"--nodes={arguments.nodes}"]
         command += [f"--workers={arguments.workers}", f"--out={directory}"]
@@ -122,8 +122,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))
     supported = [OWN, *(name for name, peer in PEERS.items() if peer.supports_mixed_workload or not arguments.midnight)]
     names = supported if "all" in arguments.system else list(dict.fromkeys(arguments.system))
-    if arguments.midnight and (set(names) - set(supported) or (arguments.nodes, arguments.workers) != (3, 2)):
-        parser.error(f"--midnight runs {' and '.join(supported)}, with three nodes and two workers")
+    if arguments.midnight and (set(names) - set(supported) or arguments.workers != 2):
+        parser.error(f"--midnight runs {' and '.join(supported)}, with two workers")
 
     systems: dict[str, dict[str, Any]] = {name: {**describe(name, arguments), "each": []} for name in names}
     for number, name, result in rounds(names, arguments):
@@ -142,6 +142,7 @@ def main() -> int:
         out.mkdir(parents=True, exist_ok=True)
         document = {"benchmark": "compare", **describe_run(), "systems": systems}
         stem = f"compare_midnight_{arguments.jobs}" if arguments.midnight else f"compare_{arguments.jobs}"
+        stem += "" if arguments.nodes == 3 else f"_nodes_{arguments.nodes}"
         (out / f"{stem}.json").write_text(json.dumps(document, indent=2) + "\n")
         (out / f"{stem}.md").write_text(table)
     print(table)

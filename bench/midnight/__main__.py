@@ -1,7 +1,8 @@
-"""Measures the mixed workload on three nodes with two workers, and compares it with plain no-op jobs.
+"""Measures the mixed workload on a cluster with two workers, and compares it with plain no-op jobs.
 
     python -m bench.midnight [--due 100000] [--registered 400000] [--also keys] [--spread-s 10] [--mixes 20]
     python -m bench.midnight --protected
+    python -m bench.midnight --due 2000000 --registered 10000000 --nodes 1 --stores DIRECTORY --release
 
 The mixed workload consists of jobs with many different settings that all come due at once, as they do at midnight. A
 trait is a group of such settings; docs/benchmark-methods.md lists the traits.
@@ -10,6 +11,10 @@ Output fields:
 * drain_per_s: executions per second, from the first due time until the last completion is confirmed.
 * of_plain: the median ratio of that rate to the rate of the preceding run of plain jobs.
 * of_open: with --protected, the median ratio to the rate of a cluster without TLS and authentication.
+* of_release: with --release, the median ratio to the rate of the previous release.
+* written_bytes_per_execution: what each node wrote to its log and store during the drain.
+* stored_bytes_per_job, stored_bytes_per_execution: the used pages of one node's store before the drain, and their
+  growth during it.
 * last_late_s: the time from the last due time until the last completion is confirmed.
 * node_mib: the highest private memory of any node.
 
@@ -21,58 +26,60 @@ import json
 import sys
 import tempfile
 from collections.abc import Sequence
+from dataclasses import fields, replace
 from pathlib import Path
 from statistics import median
 from typing import Any
 
 from bench import hot_bucket
-from bench.midnight.drain import SLOWEST_CREATES_PER_S, one_run
+from bench.midnight.drain import SLOWEST_CREATES_PER_S, Setup, one_run
 from bench.midnight.load import Load, add_options, loads_of
 from bench.support.machine import describe_run
+from tests.released.releases import PREVIOUS
 
 PLAIN_JOBS = 200_000
 LOADS_PER_PLAIN = 5
 
 
-def measure(load: Load, arguments: argparse.Namespace, *, protected: bool = False) -> dict[str, Any]:
+def measure(load: Load, setup: Setup) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as directory:
-        return one_run(
-            load, Path(directory) / "cluster", arguments.python, arguments.creates_per_s, protected=protected
-        )
+        return one_run(load, Path(directory) / "cluster", setup)
 
 
-def compare_protected(load: Load, arguments: argparse.Namespace) -> dict[str, Any]:
-    """Runs the load with and without TLS and authentication in each round, alternating which comes first."""
+def run_in_pairs(load: Load, setup: Setup, baseline: Setup, against: str, rounds: int) -> dict[str, Any]:
+    """Runs the load with both setups in each round, alternating which comes first. `against` names the baseline."""
     runs = []
-    for number in range(arguments.rounds):
-        order = (True, False) if number % 2 else (False, True)
-        pair = {protected: measure(load, arguments, protected=protected) for protected in order}
-        runs.append({**pair[True], "open_per_s": pair[False]["drain_per_s"], "open": pair[False]})
-        print(number, pair[False]["drain_per_s"], pair[True]["drain_per_s"], file=sys.stderr)
-    return summary(load, runs, against="open")
+    for number in range(rounds):
+        pair = {one: measure(load, one) for one in ((setup, baseline) if number % 2 else (baseline, setup))}
+        runs.append({**pair[setup], f"{against}_per_s": pair[baseline]["drain_per_s"], against: pair[baseline]})
+        print(number, pair[baseline]["drain_per_s"], pair[setup]["drain_per_s"], file=sys.stderr)
+    return summary(load, runs, against)
 
 
-def run_interleaved(loads: Sequence[Load], arguments: argparse.Namespace) -> list[dict[str, Any]]:
+def run_interleaved(loads: Sequence[Load], setup: Setup, arguments: argparse.Namespace) -> list[dict[str, Any]]:
     """Runs every load in each round, and compares each run with the most recent run of plain jobs."""
-    plain = hot_bucket.parse([f"--jobs={PLAIN_JOBS}", f"--python={arguments.plain_python or arguments.python}"])
+    plain = hot_bucket.parse(
+        [f"--jobs={PLAIN_JOBS}", f"--nodes={setup.nodes}", f"--python={arguments.plain_python or arguments.python}"]
+    )
     runs: list[list[dict[str, Any]]] = [[] for _ in loads]
     for _ in range(arguments.rounds):
         for number, load in enumerate(loads):
             if number % LOADS_PER_PLAIN == 0:
                 plain_per_s = hot_bucket.one_run(plain).result["drain_per_s"]
-            run = measure(load, arguments)
+            run = measure(load, setup)
             runs[number].append({**run, "plain_per_s": plain_per_s})
             print(number, plain_per_s, run["drain_per_s"], run["cpu_us_per_execution"], file=sys.stderr)
     return list(map(summary, loads, runs))
 
 
-def summary(load: Load, runs: list[dict[str, Any]], against: str = "plain") -> dict[str, Any]:
+def summary(load: Load, runs: list[dict[str, Any]], against: str | None = "plain") -> dict[str, Any]:
+    ratios = [run["drain_per_s"] / run[f"{against}_per_s"] for run in runs if against]
     return {
         "due": load.due,
         "registered": load.registered,
         "traits": sorted(load.traits),
         "drain_per_s": median(run["drain_per_s"] for run in runs),
-        f"of_{against}": round(median(run["drain_per_s"] / run[f"{against}_per_s"] for run in runs), 3),
+        **({f"of_{against}": round(median(ratios), 3)} if against else {}),
         "runs": runs,
     }
 
@@ -89,13 +96,44 @@ def main() -> None:
     )
     parser.add_argument("--python", default=sys.executable, help="interpreter of nodes and workers")
     parser.add_argument("--plain-python", help="interpreter for the runs of plain jobs (--python)")
-    parser.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
+    parser.add_argument("--nodes", type=int, default=3, choices=(1, 3))
+    parser.add_argument(
+        "--handler-ms",
+        type=float,
+        default=0.0,
+        help="each handler sleeps this long; 20 allows 10,000 executions a second",
+    )
+    parser.add_argument("--stores", type=Path, help="start from filled stores, which this directory caches")
+    parser.add_argument(
+        "--start-s",
+        type=int,
+        default=Setup().start_s,
+        help="with --stores, the time for nodes and workers to start (12)",
+    )
+    baseline = parser.add_mutually_exclusive_group()
+    baseline.add_argument("--release", action="store_true", help="compare with the previous release")
+    baseline.add_argument("--alone", action="store_true", help="compare with nothing")
+    baseline.add_argument("--protected", action="store_true", help="measure the cost of TLS and authentication")
     parser.add_argument("--out", type=Path, help="by default midnight.json or midnight_protected.json in bench/results")
     arguments = parser.parse_args()
+    if arguments.stores and (arguments.protected or arguments.start_s >= 60):
+        parser.error("--stores needs a --start-s below 60, and shifts the clock, which --protected does not allow")
+    setup = Setup(**{field.name: getattr(arguments, field.name) for field in fields(Setup)})
+    name, wanted, rounds = (
+        "midnight_protected" if setup.protected else "midnight",
+        loads_of(arguments),
+        arguments.rounds,
+    )
     if arguments.protected:
-        name, loads = "midnight_protected", [compare_protected(load, arguments) for load in loads_of(arguments)]
+        loads = [run_in_pairs(load, setup, replace(setup, protected=False), "open", rounds) for load in wanted]
+    elif arguments.release:
+        loads = [
+            run_in_pairs(load, setup, replace(setup, python=PREVIOUS.python), "release", rounds) for load in wanted
+        ]
+    elif arguments.alone:
+        loads = [summary(load, [measure(load, setup) for _ in range(rounds)], None) for load in wanted]
     else:
-        name, loads = "midnight", run_interleaved(loads_of(arguments), arguments)
+        loads = run_interleaved(wanted, setup, arguments)
     text = json.dumps({"benchmark": name, **describe_run(None), "loads": loads}, indent=2)
     (arguments.out or hot_bucket.RESULTS / f"{name}.json").write_text(text + "\n")
     print(text)

@@ -1,59 +1,52 @@
 """Measures the state machine's CPU time per execution of the mixed workload, without Raft, gRPC or workers.
 
-    python -m bench.midnight.state [--due 100000] [--also keys] [--mixes 20] [--profile]
+    python -m bench.midnight.state [--due 100000] [--also keys] [--mixes 20] [--profile] [--pages]
 
 It prints one JSON object per load. `us` has the microseconds per execution for each command, and for store commits.
+`written_bytes` has the bytes per execution that the commits wrote: in total, and with --pages for each table.
 """
 
 import argparse
 import json
+import os
 import shutil
 import tempfile
 from collections import deque
 from collections.abc import Sequence
-from datetime import UTC, datetime
-from itertools import islice
 from pathlib import Path
+from typing import Any
 
-from bench.apply_hot_path import START_MS, Bench, print_profile, profiler
-from bench.midnight.load import QUEUES, TENANT_LIMITS, Load, add_options, loads_of
-from raftsched.api.jobs.creation import convert_request
-from raftsched.api.schedules.recurrence import no_calendar
-from raftsched.api.workflows.convert import create_workflow_command
-from raftsched.client.messages.convert import job_message, node_message
+from bench.apply_hot_path import Bench, print_profile, profiler
+from bench.midnight.load import QUEUES, Load, add_options, loads_of
+from bench.midnight.stores import DUE_MS, filled_store
+from bench.support.dirty_pages import DirtyPages
+from bench.support.fill import flush_and_reload
+from bench.support.measure import read_process
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.worker_messages import ack_commands, fail_commands
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.results import Fired, Leased, Rejected, SessionOpened
+from raftsched.state.results import Fired, Leased, SessionOpened
 from raftsched.store import keys
-from raftsched.v1 import job_pb2, limit_pb2, worker_pb2
+from raftsched.v1 import worker_pb2
 
-DUE_MS = START_MS + 60_000
 STAGES = ("fire", "lease", "ack", "fail", "commit")
-# The simulated clock advances as if this many executions finished per second. At that pace, the store is committed
-# every 600 ms.
+# The simulated clock advances as if this many executions finished per second.
 PACE_PER_S = 20_000
 # The number of leases that the simulated workers have in flight.
 LEASES_IN_FLIGHT = 6
-_CREATED_AT_ONCE = 5_000
 
 
-def register(bench: Bench, load: Load) -> None:
-    due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.machine.level
+class CountingBench(Bench):
+    """A `Bench` that, with `counts_pages`, counts the pages that its commits write."""
 
-    def apply(command: command_pb2.Command) -> None:
-        result = bench.apply("create", command, len(command.create_jobs.jobs))
-        assert not isinstance(result, Rejected), result
+    def __init__(self, directory: Path, commit_every: int, *, counts_pages: bool) -> None:
+        super().__init__(directory, commit_every)
+        self.pages = DirtyPages(directory) if counts_pages else None
 
-    specs = load.jobs(due_time)
-    while jobs := [job_message(spec, "default") for spec in islice(specs, _CREATED_AT_ONCE)]:
-        apply(convert_request(job_pb2.BatchCreateJobsRequest(jobs=jobs), START_MS, no_calendar, level=level))
-    for number, nodes in enumerate(load.workflows(due_time)):
-        apply(create_workflow_command([node_message(node, "default") for node in nodes], f"flow-{number}", START_MS))
-    for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
-        limit = {"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": tenant, "concurrency": concurrency, "weight": weight}
-        apply(command_pb2.Command(put_limit=limit))
-    bench.commit()
+    def commit(self) -> None:
+        super().commit()
+        if self.pages is not None:
+            self.pages.count()
 
 
 def drain(bench: Bench, load: Load, lease_size: int) -> None:
@@ -107,15 +100,11 @@ def _report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
     return len(completed.execution_ids)
 
 
-def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[str, float]:
-    name = "_".join(map(str, (load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))))
-    registry = (arguments.registries or scratch) / name
-    if not registry.exists():
-        filling = Bench(scratch / "filling", 100_000)
-        register(filling, load)
-        filling.machine.close()
-        shutil.move(scratch / "filling", registry)
-    bench = Bench(Path(shutil.copytree(registry, scratch / "draining")), PACE_PER_S * 3 // 5)
+def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[str, Any]:
+    store = Path(shutil.copytree(filled_store(load, arguments.registries or scratch), scratch / "draining"))
+    flush_and_reload(store / "data.mdb")
+    bench = CountingBench(store, arguments.commit_every, counts_pages=arguments.pages)
+    before = read_process(os.getpid())
     if arguments.profile:
         with profiler() as profile:
             drain(bench, load, arguments.lease_size)
@@ -124,7 +113,12 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
         drain(bench, load, arguments.lease_size)
     bench.machine.close()
     spent_us = {stage: bench.cpu_s.get(stage, 0.0) * 1e6 / load.due for stage in STAGES}
-    return {stage: round(us, 1) for stage, us in (spent_us | {"total": sum(spent_us.values())}).items()}
+    written = dict(bench.pages.written_bytes.most_common()) if bench.pages else {}
+    written["total"] = read_process(os.getpid()).written_bytes - before.written_bytes
+    return {
+        "us": {stage: round(us, 1) for stage, us in (spent_us | {"total": sum(spent_us.values())}).items()},
+        "written_bytes": {table: round(size / load.due) for table, size in written.items()},
+    }
 
 
 def main() -> None:
@@ -135,11 +129,13 @@ def main() -> None:
     )
     parser.add_argument("--registries", type=Path, help="directory that caches the filled stores for later runs")
     parser.add_argument("--profile", action="store_true", help="print a cProfile report")
+    parser.add_argument("--pages", action="store_true", help="count the written pages of each table")
+    parser.add_argument("--commit-every", type=int, default=40_000, help="executions per store commit (40,000)")
     arguments = parser.parse_args()
     for load in loads_of(arguments):
         with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as scratch:
-            spent_us = measure(load, arguments, Path(scratch))
-        print(json.dumps({"due": load.due, "traits": " ".join(sorted(load.traits)), "us": spent_us}), flush=True)
+            spent = measure(load, arguments, Path(scratch))
+        print(json.dumps({"due": load.due, "traits": " ".join(sorted(load.traits)), **spent}), flush=True)
 
 
 if __name__ == "__main__":

@@ -194,6 +194,20 @@ def copy_store_to_nodes(store: Path, data_dirs: Mapping[int, Path]) -> None:
         write_identity(data_dir, node)
 
 
+def flush_and_reload(copy: Path) -> None:
+    """Flushes a copied file, and reads it into the page cache again, one page at a time.
+
+    Copying can leave a file cached in units (folios) of many pages. Linux then counts a whole unit as written when one
+    of its pages changes, which would overstate the bytes that a store writes.
+    """
+    with copy.open("rb", buffering=0) as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        while file.read(1 << 22):
+            pass
+
+
 def write_identity(data_dir: Path, node: int) -> None:
     """Writes the identity file, without which a node refuses to start on an existing store."""
     identity.write(data_dir, Identity(DEFAULT_CLUSTER_ID, node))

@@ -1,0 +1,70 @@
+"""Fills a store with the jobs of a load, directly through the state machine, and keeps it for later runs.
+
+Each release fills its own store, so this file also runs in the environment of the previous release.
+"""
+
+import pickle
+import subprocess
+import sys
+import tempfile
+from datetime import UTC, datetime
+from itertools import islice
+from pathlib import Path
+
+from bench.apply_hot_path import START_MS, Bench
+from bench.midnight.load import TENANT_LIMITS, Load
+from raftsched.api.jobs import creation
+from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.api.workflows.convert import create_workflow_command
+from raftsched.client.messages.convert import job_message, node_message
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Rejected
+from raftsched.v1 import job_pb2, limit_pb2
+from raftsched.version import VERSION
+
+# The due time in every store. The store's replicated clock stands at START_MS.
+DUE_MS = START_MS + 60_000
+_CREATED_AT_ONCE = 5_000
+convert_request = getattr(creation, "converted" if VERSION == "0.3.0" else "convert_request")
+
+
+def register(bench: Bench, load: Load) -> None:
+    due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.machine.level
+
+    def apply(command: command_pb2.Command) -> None:
+        result = bench.apply("create", command, len(command.create_jobs.jobs))
+        assert not isinstance(result, Rejected), result
+
+    specs = load.jobs(due_time)
+    while jobs := [job_message(spec, "default") for spec in islice(specs, _CREATED_AT_ONCE)]:
+        apply(convert_request(job_pb2.BatchCreateJobsRequest(jobs=jobs), START_MS, no_calendar, level=level))
+    for number, nodes in enumerate(load.workflows(due_time)):
+        apply(create_workflow_command([node_message(node, "default") for node in nodes], f"flow-{number}", START_MS))
+    for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
+        limit = {"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": tenant, "concurrency": concurrency, "weight": weight}
+        apply(command_pb2.Command(put_limit=limit))
+    bench.commit()
+
+
+def filled_store(load: Load, cache: Path) -> Path:
+    """Returns the directory in `cache` with this release's store for the load. Fills the store if it is missing."""
+    parts = (VERSION, load.due, load.registered, load.spread_s, load.seed, *sorted(load.traits))
+    store = cache / "_".join(map(str, parts))
+    if not store.exists():
+        cache.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=cache) as scratch:
+            filling = Bench(Path(scratch) / "store", 100_000)
+            register(filling, load)
+            filling.machine.close()
+            (Path(scratch) / "store").rename(store)
+    return store
+
+
+def filled_store_of(python: str, load: Load, cache: Path) -> Path:
+    """Like `filled_store`, for the release that is installed in the interpreter `python`."""
+    command = [python, "-m", "bench.midnight.stores", str(cache)]
+    return Path(subprocess.check_output(command, input=pickle.dumps(load)).decode().strip())
+
+
+if __name__ == "__main__":
+    print(filled_store(pickle.load(sys.stdin.buffer), Path(sys.argv[1])))
