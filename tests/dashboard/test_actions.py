@@ -27,6 +27,7 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.sees(f"no mailbox for {name}", "worker-1", first["token"], second["token"], within=visitor.card("Attempts"))
     visitor.check_accessibility()
 
+    expect(visitor.main.get_by_role("button", name="Replay from its progress")).to_have_count(0)
     visitor.press("Replay")
     visitor.sees("Started byReplay")
     replay = shop.get(f"executions/{run}")["replayed_as"]
@@ -44,6 +45,17 @@ def test_a_dead_letter_is_found_replayed_and_triggered_again(visitor: Visitor, s
     visitor.confirm("Run now")
     visitor.sees(f'"order": {LARGE}', within=visitor.card("Result"))
     visitor.sees("this execution only", within=visitor.card("Payload"))
+
+
+@mainly_on_a_phone
+def test_a_dead_letter_is_replayed_from_its_progress(visitor: Visitor, shop: Shop, name: str) -> None:
+    run = shop.run_of(shop.job(name, handler="stock.import", max_attempts=1), "DEAD_LETTER")
+    visitor.open(shop.url, f"runs/{run}")
+    # A plain replay starts from the beginning, and so fails again.
+    visitor.press("Replay")
+    visitor.sees("Started byReplay")
+    visitor.press("Replay from its progress")
+    visitor.sees('"resumed_at": 60', within=visitor.card("Result"))
 
 
 def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop, name: str) -> None:

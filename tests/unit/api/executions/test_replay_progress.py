@@ -6,6 +6,7 @@ import pytest
 
 from raftsched.client import BulkKind, Client, InvalidField, NodeTooOld
 from raftsched.internal.v1 import command_pb2
+from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api, running_api
 
 
@@ -29,6 +30,21 @@ async def test_the_first_replay_decides_whether_the_lease_has_the_progress(api: 
         assert {one: row.value for one, row in leased.progress.items()} == ({2: b"7"} if keeps else {})
         with pytest.raises(InvalidField, match="only for REPLAY_DEAD_LETTERS"):
             await client.create_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, all=True, keep_progress=True)
+
+
+@pytest.mark.parametrize(
+    ("option", "progress"), [({}, {}), ({"keep_progress": False}, {}), ({"keep_progress": True}, {2: b"7"})]
+)
+async def test_rest_keeps_the_progress_only_on_request(
+    api: Api, option: dict[str, bool], progress: dict[int, bytes]
+) -> None:
+    async with Client([api.address]) as client, serving_http(api) as http:
+        await dead_letter_with_progress(api, client)
+        response = await http.ok("POST /api/dead-letter:replay", {"execution_ids": ["1"], **option})
+        assert response["new_execution_ids"] == ["2"]
+        leased = api.core.lease(api.core.open_session())
+        assert [*leased.executions] == [2]
+        assert {one: row.value for one, row in leased.progress.items()} == progress
 
 
 async def test_level_3_refuses_the_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -92,6 +92,26 @@ def test_the_request_describes_the_execution_and_the_response_is_the_result(clie
     assert {name: headers[name] for name in expected} == expected
 
 
+@pytest.mark.parametrize(
+    ("content_type", "body", "value"),
+    [
+        ("application/json", '{"sent": 2}', {"sent": 2}),
+        ("Application/JSON; charset=utf-8", '"sent"', "sent"),
+        ("application/vnd.api+json", "[2]", [2]),
+        ("text/plain", "[2]", b"[2]"),
+        ("application/json", "", b""),
+        pytest.param("application/json", json.dumps("x" * 65_534), "x" * 65_534, id="longest"),
+        pytest.param("application/json", json.dumps("x" * 65_535), b'"' + b"x" * 65_535, id="truncated"),
+    ],
+)
+def test_only_a_whole_json_response_is_a_json_result(
+    client: SyncClient, content_type: str, body: str, value: object
+) -> None:
+    execution = run(client, {"body": body, "headers": {"Content-Type": content_type}})
+    assert client.get_value(execution.id) == value
+    assert client.get_result(execution.id) == body.encode()[:65_536]
+
+
 def test_a_long_response_still_completes_the_execution(client: SyncClient) -> None:
     assert client.get_result(run(client, {"body": "x" * 200_000}).id) == b"x" * 65_536
 
