@@ -138,7 +138,7 @@ def refuse_other_verb(route: Route, raw_path: str) -> None:
     """Raises 405 for a call such as GET /api/jobs/1:pause, which needs POST, or 404 if the suffix is unknown.
 
     Names may contain colons, so such a path first matches the route that gets a job named "1:pause". Call this function
-    after that lookup has found no job.
+    once the request has turned out not to fit that route.
     """
     if route.matches_without_colons(raw_path):
         return

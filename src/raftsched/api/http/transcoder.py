@@ -64,10 +64,10 @@ class Transcoder:
                 with input_warnings.collecting() as warnings:
                     response = await self._serve(route, request, variables, body, grant.namespace if grant else "")
             except Problem as problem:
-                if problem.status == 404:
-                    refuse_other_verb(route, request.rel_url.raw_path)
                 if problem.field:
                     await _convert(self._reader, len(body), partial(locate, problem, route, request, body))
+                if _suggests_other_route(problem, route, body):
+                    refuse_other_verb(route, request.rel_url.raw_path)
                 raise
         for warning in sorted(warnings):
             response.headers.add(input_warnings.HEADER, warning)
@@ -112,6 +112,15 @@ class Transcoder:
             yield
         finally:
             self._in_flight.remove(identity)
+
+
+def _suggests_other_route(problem: Problem, route: Route, body: bytes) -> bool:
+    """Whether the path names no resource, a path variable is invalid, or a body was refused because of the verb."""
+    return (
+        problem.status == 404
+        or (problem.source == "parameter" and any(problem.place == (name,) for name in route.variables))
+        or (problem.reason == "MALFORMED_REQUEST" and bool(body) and not route.has_body)
+    )
 
 
 async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:

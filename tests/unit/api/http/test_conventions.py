@@ -1,12 +1,14 @@
 """The rules that hold for every call: values, payloads, names, headers and errors."""
 
 import asyncio
+import re
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
 from raftsched.api.http.problems import STATUS_OF_CODE
+from raftsched.api.http.routes import ROUTES
 from raftsched.model.errors import Code
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.api.http.support import AT_ONCE, NIGHTLY, Http
@@ -96,12 +98,25 @@ async def test_an_error_names_the_parameter(http: Http, line: str, parameter: st
 
 
 async def test_unknown_paths_and_verbs_are_problems(http: Http) -> None:
-    for path in ("/api/job", "/api/jobs/1:toggle", "/api/%0A", "/nothing"):
+    for path in ("/api/job", "/api/jobs/1:toggle", "/api/executions/1:toggle", "/api/%0A", "/nothing"):
         assert (await http.send(f"GET {path}")).refusal == (404, "PATH_NOT_FOUND")
     for line, allowed in (("GET /api/jobs/1:pause", "POST"), ("PUT /api/access", "GET, HEAD")):
         response = await http.send(line)
         assert (response.refusal, response.headers["Allow"]) == ((405, "METHOD_NOT_ALLOWED"), allowed)
     assert (await http.send("HEAD /api/jobs/")).status == 200
+
+
+@pytest.mark.parametrize("body", [None, {"request_id": None}])
+async def test_every_custom_verb_on_a_resource_needs_post(http: Http, body: object) -> None:
+    for path in [re.sub(r"{\w+}", "1", route.path) for route in ROUTES if "}:" in route.path]:
+        response = await http.send(f"GET {path}", body)
+        assert (response.refusal, response.headers.get("Allow")) == ((405, "METHOD_NOT_ALLOWED"), "POST"), path
+
+
+async def test_a_name_that_ends_like_a_custom_verb_keeps_its_errors(http: Http) -> None:
+    await http.ok("POST /api/jobs", NIGHTLY | {"name": "a:pause"})
+    for line, body in (("GET /api/jobs/a:pause?colour=1", None), ("PATCH /api/jobs/a:pause", {"priority": "x"})):
+        assert (await http.send(line, body)).refusal == (400, "INVALID_FIELD")
 
 
 async def test_a_path_accepts_a_name_instead_of_an_id(http: Http) -> None:
