@@ -31,7 +31,8 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "FAILED": lambda one: one.state == "DEAD_LETTER",
     "CANCELLED": lambda one: one.state == "CANCELLED",
     "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
-    "BACKOFF": lambda one: one.state == "WAITING" and one.attempts > 0,
+    "BACKOFF": lambda one: one.state == "WAITING" and one.failures > 0 and not one.is_released,
+    "SNOOZED": lambda one: one.state == "WAITING" and one.is_released,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",
 }
 

@@ -6,7 +6,7 @@ from tests.reference.jobs import ENDS, Job, ms
 from tests.reference.node import READY_ENOUGH
 from tests.reference.world import RuleBroken, Seen, Step, World
 
-_STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "LEASED": "RUNNING"}
+_STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "SNOOZED": "WAITING", "LEASED": "RUNNING"}
 
 
 def follow_order(world: World, seen: Seen) -> None:

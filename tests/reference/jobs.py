@@ -35,7 +35,13 @@ class Execution:
     number: int = 0
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
+    # The number of its leases, and of the failures among them. Only failures count towards `max_attempts`.
     attempts: int = 0
+    failures: int = 0
+    # A stopping worker has released its last attempt.
+    is_released: bool = False
+    # The last reported progress, which the next attempt receives.
+    progress: bytes | None = None
     is_cancel_requested: bool = False
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False

@@ -197,11 +197,12 @@ class Model:
             self.cancel_execution(execution)
         return fired
 
-    def replay(self, execution: Execution) -> bool:
+    def replay(self, execution: Execution, *, keep_progress: bool) -> bool:
         if execution.job.is_cancelled:
             return False
         execution.is_resolved = True
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
+        fresh.progress = execution.progress if keep_progress else None
         self._start(replace(fresh, spec=replace(execution.spec, handler=execution.job.spec.handler), may_begin=False))
         return True
 
@@ -216,14 +217,16 @@ class Model:
         execution.attempts += 1
 
     def report(self, executions: list[Execution], outcome: str) -> None:
-        """Records a worker's report. `outcome` is "success", "failure" or "permanent failure"."""
+        """Records a worker's report. `outcome` is "success", "failure", "permanent failure" or "release"."""
         # Downstreams receive the successes of one-off jobs first.
         for one in sorted(executions, key=lambda one: outcome == "success" and one.job.recurs):
+            one.failures += outcome.endswith("failure")
+            one.is_released = outcome == "release"
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
             elif one.is_cancel_requested:
                 self._end(one, "CANCELLED")
-            elif outcome == "failure" and one.attempts < one.spec.retry.max_attempts:
+            elif one.is_released or (outcome == "failure" and one.failures < one.spec.retry.max_attempts):
                 one.state = "WAITING"
             else:
                 self._end(one, "DEAD_LETTER")

@@ -6,6 +6,7 @@ operation that finds nothing to act on leaves the step's text empty.
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
@@ -282,14 +283,15 @@ def change_executions(world: World, step: Step) -> None:
     ]
     if not found:
         return
-    change, client = getattr(world.model, verb), world.clients[step.namespace]
+    settings = {"keep_progress": step.rng.random() < 0.5} if verb == "replay" else {}
+    change, client = partial(getattr(world.model, verb), **settings), world.clients[step.namespace]
     if step.rng.random() < 0.3:
         command, kind = {
             "replay": ("dead-letter replay", BulkKind.REPLAY_DEAD_LETTERS),
             "discard": ("dead-letter discard", BulkKind.DISCARD_DEAD_LETTERS),
             "cancel_execution": ("execution cancel", BulkKind.CANCEL_EXECUTIONS),
         }[verb]
-        matches = _by_filter(world, step, command, kind)
+        matches = _by_filter(world, step, command, kind, **settings)
         chosen = [one for one in found if matches(one.job, one.spec.handler)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         had_due = bool(world.model.due())
@@ -315,10 +317,10 @@ def change_executions(world: World, step: Step) -> None:
     else:
         chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
         ids = [one.id for one in chosen]
-        step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}"
+        step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}{_flags(settings)}"
         is_possible = verb != "replay" or not any(one.job.is_cancelled for one in chosen)
         step.is_audited = is_possible and not chosen[0].is_cancel_requested
-        if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids), is_possible, 0):
+        if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids, **settings), is_possible, 0):
             for one in chosen:
                 change(one)
     step.targets, step.ends = [one.job for one in chosen], False
@@ -351,10 +353,13 @@ def finish(world: World, step: Step) -> None:
 
 def _report(world: World, step: Step, executions: list[Execution]) -> None:
     failures = ("failure", "permanent failure") if "failures" in world.features else ()
-    outcome, now_ms = step.rng.choice(("success", "success", "success", *failures)), world.node.now_ms
+    releases = ("release",) if "releases" in world.features else ()
+    outcome, now_ms = step.rng.choice(("success", "success", "success", *failures, *releases)), world.node.now_ms
     executions = sorted(executions, key=lambda one: one.id)
     ids, token = [one.id for one in executions], world.tokens[executions[0].id]
     step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
+    if step.rng.random() < 0.6:
+        _report_progress(world, step, executions)
     command = command_pb2.Command()
     if outcome == "success":
         times = id_columns.pack_ids([now_ms] * len(ids))
@@ -365,9 +370,22 @@ def _report(world: World, step: Step, executions: list[Execution]) -> None:
         block.result_encodings = bytes(number % 3 for number in ids)
     for number in ids if outcome != "success" else ():
         failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
-        failure.error, failure.permanent = "no such host", outcome == "permanent failure"
+        if outcome == "release":
+            failure.snooze, failure.retry_after_ms = True, 1
+            failure.error_classes.append("raftsched.Shutdown")
+        else:
+            failure.error, failure.permanent = "no such host", outcome == "permanent failure"
     world.node.apply(command)
     world.model.report(executions, outcome)
+
+
+def _report_progress(world: World, step: Step, executions: list[Execution]) -> None:
+    step.text += ", with progress"
+    command = command_pb2.Command()
+    for one in executions:
+        one.progress = b"[%d, %d]" % (one.id, one.attempts)
+        command.keep_notes.notes.add(token=world.tokens[one.id], execution_id=one.id).progress.value = one.progress
+    world.node.apply(command)
 
 
 def wait(world: World, step: Step) -> None:
@@ -397,19 +415,23 @@ def _id_or_name(world: World, step: Step, job: Job) -> int | str:
     return job.spec.name if holds_name and step.rng.random() < 0.5 else job.id
 
 
-def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> Callable[[Job, str], bool]:
+def _flags(settings: dict[str, bool]) -> str:
+    return "".join(f" --{name.replace('_', '-')}" for name, is_set in settings.items() if is_set)
+
+
+def _by_filter(world: World, step: Step, command: str, kind: BulkKind, **settings: bool) -> Callable[[Job, str], bool]:
     """Runs a bulk action through the command line or the client. Returns its filter, for a job and a handler."""
     # The cluster refuses a handler that no job has had.
     handlers = sorted({job.spec.handler for job in world.model.present()})
     handler, label = step.rng.choice((None, *handlers)), step.rng.choice((None, None, *LABELS))
     options = [f"--handler {handler}"] * bool(handler) + [f"--label env={label}"] * bool(label) or ["--all"]
-    line = f"{command} {' '.join(options)} --yes --wait"
+    line = f"{command} {' '.join(options)}{_flags(settings)} --yes --wait"
     if step.rng.random() < 0.5:
         _run(world, step, line)
     else:
         step.text = f"as a client: {line}"
         where = ({"handler": handler} if handler else {}) | ({"labels": {"env": label}} if label else {})
-        world.clients[step.namespace].create_bulk_action(kind, all=not where, **where)
+        world.clients[step.namespace].create_bulk_action(kind, all=not where, **where, **settings)
     return lambda job, its_handler: (
         job.spec.namespace == step.namespace
         and handler in (None, its_handler)

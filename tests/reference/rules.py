@@ -24,7 +24,7 @@ RULES = {
     6: "UPSTREAM_FAILED can come back, so pauses, cancels and the feed reach it.",
     7: "Replacing or pruning loses no pending work and starts nothing more. The name still reaches work and history.",
     8: "Due jobs that have not fired count for round-robin, figures and commands.",
-    9: "An execution gets the right payload, and the results of its upstreams.",
+    9: "An execution gets the right payload and progress, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
 }
 _MOST_LEASES_UNSERVED = 2
@@ -48,7 +48,7 @@ def check_outcomes(outcomes: Mapping[str, str], results: Mapping[str, Ensured]) 
 
 
 def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
-    """Checks rule 9: newly leased executions have the right payloads and upstream results."""
+    """Checks rule 9: newly leased executions have the right payloads, progress and upstream results."""
     upstreams = dict(leased.upstreams)
     for one, payload in zip(taken, leased.payloads, strict=True):
         if one.state != "WAITING":
@@ -57,6 +57,9 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
             raise RuleBroken(
                 9, f"execution {one.id} of {one.job} has the payload {payload.decode()}, not {one.payload}"
             )
+        progress = leased.progress[one.id].value if one.id in leased.progress else None
+        if progress != one.progress:
+            raise RuleBroken(9, f"execution {one.id} of {one.job} has the progress {progress}, not {one.progress}")
         reported = {upstream.job: upstream.execution for upstream in upstreams.get(one.id, ())}
         ends = world.model.ends(one.job, one.time_ms if one.job.recurs else ONCE)
         for upstream, end in zip(one.job.upstreams, ends, strict=True):

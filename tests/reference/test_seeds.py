@@ -9,7 +9,8 @@ from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.operations import OPERATIONS
 
-SEEDS = (*range(1, 7), 17, 18)
+# Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
+SEEDS = (*range(1, 7), 17, 18, 22)
 # The first seed that detects the mutant. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 3
 

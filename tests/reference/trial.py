@@ -30,6 +30,7 @@ _CHANCES = {
     "max_runs": 0.3,
     "overlapping downstreams": 0.3,
     "two namespaces": 0.4,
+    "releases": 0.5,
 }
 _MEMORY = Path("/dev/shm")
 
