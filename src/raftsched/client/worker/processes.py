@@ -69,8 +69,6 @@ class HandlerProcesses:
         self._idle: list[_Child] = []
         # The process of each running attempt.
         self._busy: dict[Context, _Child] = {}
-        # Recycled processes that have not exited yet. Each has a thread that waits for it, and then removes it.
-        self._exiting: set[_Child] = set()
 
     @cached_property
     def _drain_pipe(self) -> tuple[Connection, Connection]:
@@ -103,18 +101,14 @@ class HandlerProcesses:
         child.jobs += 1
         if self._recycling.is_due(context.handler, child.jobs, outcome.memory_bytes):
             # The outcome does not wait for the exit, which would count towards the attempt's run timeout.
-            self._exiting.add(child)
-            threading.Thread(target=self._recycle, args=(child,), name="raftsched-recycle", daemon=True).start()
+            # The worker's own exit would kill the process. Python waits for this thread first, as it is no daemon.
+            threading.Thread(target=child.shut_down, name="raftsched-recycle", daemon=False).start()
         else:
             self._idle.append(child)
         if outcome.report is not None:
             sentry.import_data(context, outcome.sentry_data)
             raise TracedFailure(outcome.report, outcome.chain)
         return outcome.result
-
-    def _recycle(self, child: "_Child") -> None:
-        child.shut_down()
-        self._exiting.discard(child)
 
     def _idle_child(self) -> "_Child | None":
         while self._idle:
@@ -130,8 +124,8 @@ class HandlerProcesses:
             child.kill()
 
     def close(self) -> None:
-        """Kills all processes."""
-        for child in (*self._idle, *self._busy.values(), *self._exiting.copy()):
+        """Kills the idle and busy processes. A recycled process keeps its time to exit."""
+        for child in (*self._idle, *self._busy.values()):
             child.kill()
         self._idle.clear()
 

@@ -1,8 +1,11 @@
 """An application with long jobs and leaking handlers, for test_lifecycle.py."""
 
 import asyncio
+import atexit
 import os
 import threading
+import time
+from pathlib import Path
 
 from raftsched.client import Context, Snooze, Worker, current_context
 
@@ -53,3 +56,14 @@ def leak(context: Context) -> int:
     print("leaking")
     leaked.append(b"x" * (context.json() << 20))
     return os.getpid()
+
+
+@app.handler("flush_at_exit", process=True)
+def flush_at_exit(context: Context) -> None:
+    @atexit.register
+    def flush_slowly() -> None:
+        time.sleep(0.2)
+        Path(context.payload.decode()).touch()
+
+    context.progress("waiting")
+    context.draining.wait()

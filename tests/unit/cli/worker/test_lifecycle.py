@@ -110,6 +110,14 @@ def test_a_process_is_recycled_at_either_limit_and_no_job_fails(queue: Queue) ->
     assert [[attempt.output for attempt in execution.attempts] for execution in done] == [["leaking\n"]] * 6
 
 
+@pytest.mark.soak
+def test_a_stopping_worker_lets_a_recycled_process_exit(queue: Queue, tmp_path: Path) -> None:
+    job = queue.send("flush_at_exit", str(tmp_path / "flushed"))
+    with queue.worker(APP, "--max-jobs-per-process", "1"):
+        until(lambda: queue.execution(job).progress, "the start")
+    assert (tmp_path / "flushed").exists()
+
+
 @pytest.mark.parametrize(
     ("field", "value"),
     [("max_memory", 512_000), ("max_memory", "512"), ("max_jobs_per_process", 0), ("stuck_after", 0)],
