@@ -3,6 +3,7 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.limits import key_slot, slots_of
@@ -11,6 +12,13 @@ from raftsched.store.queues import limit_rows
 from tests.sim.world.timeline import Violation
 
 _LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
+
+
+def _is_release(old: bytes, new: bytes) -> bool:
+    """Whether an unstarted execution has become ready again, without a failure or a lost lease."""
+    statuses = (old[rows.EXECUTION_STATUS], new[rows.EXECUTION_STATUS])
+    counts = (rows.EXECUTION_FAILURES, rows.EXECUTION_LOST_LEASES)
+    return statuses == (ExecutionState.LEASED, ExecutionState.PENDING) and all(old[one] == new[one] for one in counts)
 
 
 @dataclass(slots=True)
@@ -35,13 +43,17 @@ class LimitWatch:
     _slots: dict[int, tuple[int, ...]] = field(default_factory=dict)
     _buckets: dict[int, Bucket] = field(default_factory=dict)
 
-    def changed(self, context: ApplyContext, execution: int, value: bytes) -> None:
+    def changed(self, context: ApplyContext, execution: int, old: bytes | None, value: bytes) -> None:
         """Checks an execution's row that is about to be written."""
         is_leased = value[rows.EXECUTION_STATUS] in _LEASED
         if is_leased == (execution in self._slots):
             return
         if not is_leased:
-            self.leased.subtract(self._slots.pop(execution))
+            self.leased.subtract(slots := self._slots.pop(execution))
+            if context.level >= levels.LEVEL_4 and old is not None and _is_release(old, value):
+                # `_take` caps the refund at the burst.
+                for slot in self._buckets.keys() & slots:
+                    self._buckets[slot].level += 1_000_000
             return
         profile = context.catalog.profile(value[rows.EXECUTION_PROFILE])
         if context.writer.get(context.tables.queue_pauses, profile.message.queue.encode()):

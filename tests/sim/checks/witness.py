@@ -322,7 +322,7 @@ class Witness:
             status, old = value[rows.EXECUTION_STATUS], before.get(number)
             execution = keys.unpack_id(number)
             self.feed.execution_written(machine._context.level, execution, old, value)
-            self.limits.changed(machine._context, execution, value)
+            self.limits.changed(machine._context, execution, old, value)
             if old is None:
                 row = rows.ExecutionRow.unpack(value)
                 if status != ExecutionState.PENDING:

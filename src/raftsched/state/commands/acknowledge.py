@@ -109,7 +109,10 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknow
 
 
 def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
-    """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField."""
+    """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField.
+
+    From level 4 on, their rate limits are refunded, because the next lease charges them again.
+    """
     _check_blocks(command.blocks)
 
     def release(status: int, leased: Sequence[Group]) -> bool:
@@ -122,6 +125,8 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknow
             wanted = _without_cancel_requested(context, leased)
         context.executions.put_groups([one.released(after) for one in wanted])
         make_ready(context, wanted)
+        if context.level >= levels.LEVEL_4 and context.limits and wanted:
+            context.limits_eased(context.limits.refund(groups.count_by_profile(wanted), context.now_ms))
         start_deadline.watch_again(context, wanted)
         return True
 

@@ -68,7 +68,7 @@ class Limits:
     """The table `limits` with a complete copy in memory, and the number of leased executions under each slot.
 
     Only the core thread changes it. The PutLimit command sets a row, a lease takes from the token buckets in the rows,
-    and the start and end of each lease change the counts.
+    a Release command refunds to them, and the start and end of each lease change the counts.
 
     Invariant: `_leased` equals the totals over all stored leases, whether or not a slot has a limit. Tenants are the
     exception until `_counts_tenants` is set.
@@ -188,6 +188,16 @@ class Limits:
         slots, limits = self._by_slot(profiles), self._limits
         self._count(slots, -1)
         return [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
+
+    def refund(self, profiles: Mapping[int, int], now_ms: int) -> list[int]:
+        """Returns the tokens of unstarted executions to their buckets, up to the burst. Returns the buckets' slots."""
+        slots = self._by_slot(profiles)
+        rated = sorted(slot for slot in slots if slot in self._limits and self._limits[slot][1].rate)
+        for slot in rated:
+            key, row = self._limits[slot]
+            content = min(row.burst * EXECUTION, content_at(row, now_ms) + slots[slot] * EXECUTION)
+            self.put(slot, key, replace(row, content=content, at_ms=now_ms))
+        return rated
 
     def _by_slot(self, profiles: Mapping[int, int]) -> dict[int, int]:
         slots = self._by_tenant(profiles) if self._counts_tenants else {}

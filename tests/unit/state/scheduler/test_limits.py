@@ -1,11 +1,13 @@
 """Limits of queues, tenants, handlers and concurrency keys are never exceeded, and never delay other executions."""
 
 from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
@@ -260,6 +262,34 @@ def test_a_rate_lets_its_burst_through_and_then_one_at_a_time(node: Node) -> Non
     assert len(node.lease(session, 100).executions) == 6
 
 
+@pytest.mark.parametrize("scope", SETTINGS)
+@pytest.mark.parametrize(("level", "refunded"), [(levels.LEVEL_3, 0), (levels.LEVEL_4, 3)])
+def test_a_release_refunds_each_unstarted_execution_once(tmp_path: Path, scope: int, level: int, refunded: int) -> None:
+    node = Node(tmp_path, level=level)
+    with closing(node.machine):
+        put(node, scope, NAMES[scope], rate_per_s=1, burst=6)
+        node.create(20, queue="q", tenant="t", handler="work")
+        node.fire()
+        session = node.open_session()
+        leased = node.lease(session, 100, "q")
+        assert node.lease(session, 100, "q").executions == ()
+        node.start(leased.token, leased.executions[:1])
+        for _ in range(2):
+            node.release(leased.token, leased.executions[:4])
+        assert len(node.lease(session, 100, "q").executions) == refunded
+
+
+def test_a_refund_never_exceeds_the_burst(node: Node) -> None:
+    put(node, OF_QUEUE, QUEUE, rate_per_s=4, burst=6)
+    node.create(20)
+    node.fire()
+    session = node.open_session()
+    leased = node.lease(session, 100)
+    node.advance(1_000)
+    node.release(leased.token, leased.executions)
+    assert len(node.lease(session, 100).executions) == 6
+
+
 def test_the_default_burst_is_one_second_of_the_rate_and_at_least_one(node: Node) -> None:
     assert put(node, OF_TENANT, "a", rate_per_s=20).row.burst == 20
     assert put(node, OF_TENANT, "b", rate_per_s=0.01).row.burst == 1
@@ -296,8 +326,8 @@ def test_a_rate_limit_charges_each_attempt_and_nothing_that_was_not_leased(node:
     node.do(command_pb2.CancelJob(job=jobs[0]))
     session = node.open_session()
     leased = node.lease(session, 2)
-    node.release(leased.token, leased.executions)
-    assert len(node.lease(session, 100).executions) == 2
+    node.do(command_pb2.CloseSession(session=session))
+    assert len(leased.executions) == len(node.lease(node.open_session(), 100).executions) == 2
 
 
 def test_a_stopped_clock_refills_nothing_and_a_jump_refills_at_most_the_burst(node: Node) -> None:

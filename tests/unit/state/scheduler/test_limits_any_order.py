@@ -44,7 +44,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         self.applied = 0
         self.blocks: list[Leased] = []
         # By scope and name: the concurrency limit; and the rate per 1,000 s, the burst, and the leases since, as (time,
-        # count).
+        # count). A release has a negative count.
         self.concurrency: dict[tuple[int, str], int] = {}
         self.rates: dict[tuple[int, str], tuple[int, int, list[tuple[int, int]]]] = {}
         self.session = self.node.open_session(*QUEUES, ttl_ms=3_600_000)
@@ -128,9 +128,13 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
         block = data.draw(st.sampled_from(self.blocks))
         first = data.draw(st.integers(0, len(block.executions) - 1))
         part = list(block.executions[first : first + data.draw(st.integers(1, 20))])
+        before = {scoped: self._held_under(scoped) for scoped in self.rates}
         {"ack": self.node.ack, "fail": self.node.fail, "release": self.node.release, "start": self.node.start}[what](
             block.token, part
         )
+        if what == "release":
+            for scoped, (_, _, leased) in self.rates.items():
+                leased.append((self.node.now_ms, self._held_under(scoped) - before[scoped]))
 
     @rule()
     def lose_the_session(self) -> None:
@@ -175,7 +179,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
 
     @invariant()
     def no_rate_is_passed(self) -> None:
-        """In any period, at most the burst plus the refill of that period is leased."""
+        """In any period, at most the burst plus the refill and the releases of that period is leased."""
         for rate, burst, leased in self.rates.values():
             for first, (began_ms, _) in enumerate(leased):
                 total = 0
