@@ -129,6 +129,8 @@ class Context:
                 once.result = await charge_the_card()
 
         * A block that exits without an exception completes the key. Later attempts see `done`, and `result` as bytes.
+        * That is so even if the handler was stopped, because its effect may have happened. Leave unfinished work by an
+          exception, such as that of `raise_if_cancelled`, and never by `return` or `break`.
         * `result` takes any value that a handler may return. A value that cannot be stored, such as one over 64 KiB,
           fails the execution permanently but still completes the key.
         * After an exception or a lost lease, the next attempt takes over the key. It cannot know how far this one got.

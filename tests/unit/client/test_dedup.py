@@ -31,7 +31,7 @@ from raftsched.client import (
 from raftsched.client.dedup import Dedup, HandlerCalls
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import serving
-from tests.waiting import eventually
+from tests.waiting import DEADLINE_S, eventually
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
@@ -124,6 +124,32 @@ async def test_a_key_is_completed_even_if_its_result_cannot_be_stored(node: str,
         await client.replay([dead.id])
         assert (await finished(client, job_id, ExecutionState.SUCCEEDED)).state is ExecutionState.SUCCEEDED
     assert (charged, later) == ([1], [b""])
+
+
+@pytest.mark.parametrize(("raises", "expected"), [(False, [False, True]), (True, [False, False])])
+async def test_only_an_exception_keeps_a_stopped_handler_from_completing_its_key(
+    node: str, raises: bool, expected: list[bool]
+) -> None:
+    """A thread may finish its effect after the stop. If its key stayed open, the next attempt would repeat it."""
+    found: list[bool] = []
+
+    def charge(context: Context, _payload: bytes) -> None:
+        with context.dedup(f"stopped-{raises}") as once:
+            found.append(once.done)
+            if len(found) == 1 and context.cancelled.wait(DEADLINE_S) and raises:
+                context.raise_if_cancelled()
+
+    async def has_begun() -> bool:
+        return bool(found)
+
+    worker = Worker([node], queues=["stopped"], concurrency=1)
+    worker.handler("charge")(charge)
+    async with Client([node]) as client, serving(worker):
+        job_id = await start(client, "charge", "stopped")
+        await eventually(has_begun, "the key is claimed")
+        await client.cancel_execution((await anext(client.executions(job_id))).id)
+        await finished(client, await start(client, "charge", "stopped"))
+    assert found == expected
 
 
 async def test_a_key_is_completed_though_its_handler_is_stopped_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
