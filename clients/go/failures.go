@@ -102,9 +102,10 @@ func failureOf(err error, tokens *tokenSource) *pb.Failure {
 }
 
 // describe applies the annotations in an error's tree from the inside out, so that outer annotations take precedence.
-// It collects the types in ErrorBases, outermost first. The innermost type counts even if it is anonymous, because retry
-// policies may name it.
+// It collects the types in ErrorBases, outermost first, and joined errors in their order. The innermost type counts even
+// if it is anonymous, because retry policies may name it.
 func describe(err error, failure *pb.Failure) {
+	earlier := len(failure.ErrorBases)
 	for _, inner := range wrappedBy(err) {
 		describe(inner, failure)
 	}
@@ -115,7 +116,7 @@ func describe(err error, failure *pb.Failure) {
 	class := truncate(classOf(err), maxClassBytes)
 	innermost := failure.ErrorClass == "" && len(failure.ErrorBases) == 0
 	if innermost || !slices.Contains(anonymousClasses, class) && !slices.Contains(failure.ErrorBases, class) {
-		failure.ErrorBases = slices.Insert(failure.ErrorBases, 0, class)
+		failure.ErrorBases = slices.Insert(failure.ErrorBases, min(earlier, len(failure.ErrorBases)), class)
 	}
 }
 

@@ -18,7 +18,8 @@ func TestAPolicyMatchesEveryTypeInTheChain(t *testing.T) {
 		"errors.errorString []":              fmt.Errorf("a: %w", io.EOF),
 		"fs.PathError [errors.errorString]":  Permanent(&os.PathError{Err: io.EOF}),
 		"fs.PathError [syscall.Errno]":       &os.PathError{Err: syscall.ENOENT},
-		"syscall.Errno [errors.errorString]": errors.Join(io.EOF, syscall.ENOENT),
+		"errors.errorString [syscall.Errno]": errors.Join(io.EOF, syscall.ENOENT),
+		"syscall.Errno [fs.PathError]":       errors.Join(syscall.ENOENT, &os.PathError{Err: io.EOF}),
 		"app.Gone []":                        WithClass(&os.PathError{Err: io.EOF}, "app.Gone"),
 	} {
 		failure := failureOf(err, &tokenSource{})

@@ -131,12 +131,11 @@ func decodeTyped(e encoded, target any) error {
 	return err
 }
 
-// takesText reports whether a type gets a text as it is, instead of parsing it as JSON.
+// takesText reports whether a type gets a text as it is, without an attempt to parse it as JSON. A *string or a named
+// string type does not: it is written as JSON, so its senders may have serialized it themselves.
 func takesText(target reflect.Type, text []byte) bool {
-	if target = plainType(target); target == nil || target == reflect.TypeFor[json.Number]() {
-		return false
-	}
-	return target.Kind() == reflect.String || target.Kind() == reflect.Interface && !startsWithAny(text, "{[")
+	target = plainType(target)
+	return target != nil && target.Kind() == reflect.Interface && !startsWithAny(text, "{[")
 }
 
 func unmarshalText(text []byte, target any) error {

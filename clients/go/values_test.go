@@ -37,6 +37,13 @@ func TestValuesAreReadByTheirEncoding(t *testing.T) {
 	reads(t, `"-_8="`, asJSONBytes, []byte{0xfb, 0xff})
 	reads(t, `"aGk="`, asJSON, []byte(`"aGk="`))
 	reads(t, `123`, asText, name("123"))
+	reads(t, `"a"`, asText, name("a"))
+	reads(t, `"a" b`, asText, name(`"a" b`))
+	plain := "a"
+	reads(t, `a`, asText, &plain)
+	reads(t, `"a"`, asText, &plain)
+	reads(t, `null`, asText, (*string)(nil))
+	reads(t, ``, asText, (*string)(nil))
 	reads(t, `123`, asText, 123)
 	reads(t, "123\n", asText, json.Number("123"))
 	reads(t, `123`, asText, any("123"))

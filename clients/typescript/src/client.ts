@@ -4,7 +4,6 @@ import { randomUUID } from "node:crypto";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels, pause } from "./channels.js";
-import { checkedMs } from "./config.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
 import { type Execution, ExecutionService, ExecutionState } from "./gen/raftsched/v1/execution_pb.js";
 import {
@@ -165,20 +164,13 @@ export class Client extends Channels {
 
   /**
    * Waits until a job has succeeded, including any retries, and returns its handler's result. For a recurring job, it
-   * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. The wait has
-   * no timeout by default. After `timeoutMs`, it fails with DEADLINE_EXCEEDED.
+   * returns the result of the newest execution. Fails with JOB_FAILED if the job cannot succeed any more. Only a signal,
+   * such as `AbortSignal.timeout(ms)`, limits the wait. `timeoutMs` applies to each call that polls the job.
    */
   async waitResult<T>(jobId: bigint, decode: Decoder<T>, options: CallOptions = {}): Promise<T> {
     checkType("decode", decode, "a function");
-    const limitMs = options.timeoutMs === undefined ? Infinity : checkedMs("timeoutMs", options.timeoutMs);
     const beganMs = performance.now();
-    const wait = () => {
-      const waitedMs = performance.now() - beganMs;
-      if (waitedMs >= limitMs) {
-        throw new RaftschedError(status.DEADLINE_EXCEEDED, "DEADLINE_EXCEEDED", `job ${jobId} has no result yet`);
-      }
-      return pause(Math.min(Math.max(waitedMs / 5, 10), 1_000, limitMs - waitedMs), options.signal);
-    };
+    const wait = () => pause(Math.min(Math.max((performance.now() - beganMs) / 5, 10), 1_000), options.signal);
     let id = 0n;
     while (!id) {
       const request = { key: { case: "id", value: jobId }, read: LINEARIZABLE } as const;

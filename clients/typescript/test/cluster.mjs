@@ -20,7 +20,23 @@ test("many jobs are created in order and once, beyond the size of one call", asy
   assert.equal(later.payload(job.payload), payloads[5]);
   assert.equal(JSON.parse(JSON.stringify(job)).id, String(job.id));
   assert.deepEqual(await client.sendMany(later, []), []);
-  await assert.rejects(client.waitResult(job.id, later.result, { timeoutMs: 100 }), { reason: "DEADLINE_EXCEEDED" });
+  await assert.rejects(client.waitResult(job.id, later.result, { signal: AbortSignal.timeout(100) }), {
+    name: "TimeoutError",
+  });
+});
+
+test("timeoutMs does not limit the whole wait for a result", async (t) => {
+  const job = await client.create("unserved", { ...here, delayMs: 3_600_000 });
+  const now = performance.now.bind(performance);
+  const call = client.call.bind(client);
+  const stop = new AbortController();
+  let polls = 0;
+  // A minute passes after each poll.
+  t.mock.method(performance, "now", () => now() + polls * 60_000);
+  t.mock.method(client, "call", (...parts) => call(...parts).finally(() => ++polls === 2 && stop.abort()));
+  await assert.rejects(client.waitResult(job.id, String, { timeoutMs: 30_000, signal: stop.signal }), {
+    name: "AbortError",
+  });
 });
 
 test("a refused job does not hide the others", async () => {
