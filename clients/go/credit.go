@@ -16,10 +16,10 @@ const (
 	prefetchGrowth = 16
 	// It prefetches no more than its slots can finish in prefetchTime, and releases what has waited for longestWait.
 	prefetchTime     = 100 * time.Millisecond
-	longestWait      = 500 * time.Millisecond
+	longestWait      = time.Second
 	maxPrefetch      = 6000
 	maxPrefetchBytes = 32 << 20
-	// Waiting may use up one part in this many of a run timeout, which counts from the lease.
+	// Waiting may use up one part in this many of a run timeout, which counts from the lease (rule W36).
 	runTimeoutParts = 10
 )
 

@@ -10,7 +10,7 @@ from raftsched.model.errors import Unauthenticated
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.conformance.rules import rule
 from tests.conformance.running import running
-from tests.conformance.worker_cluster import SLOTS, StartCluster
+from tests.conformance.worker_cluster import SLOTS, StartCluster, WorkerCluster
 from tests.unit.client.scripted_cluster import ScriptedCluster
 
 
@@ -224,6 +224,22 @@ async def test_a_full_worker_leaves_waiting_work_to_others(start_cluster: StartC
         assert not any(map(cluster.begins, waiting))
         cluster.gate.touch()
         await cluster.succeed_once(busy + waiting)
+
+
+@rule("W36")
+@pytest.mark.parametrize(("run_timeout_ms", "ahead"), [(2_000, 45), pytest.param(0, 160, marks=pytest.mark.soak)])
+async def test_a_lease_that_waits_too_long_is_released(worker: list[str], run_timeout_ms: int, ahead: int) -> None:
+    """The handlers ahead take 10 ms each, so the worker never stalls, and together they outlast the allowed wait."""
+    async with WorkerCluster(1) as cluster, running(worker, cluster.addresses, SLOTS="1") as cluster.program:
+        await cluster.succeed_once(cluster.offer("echo"))
+        cluster.lease_only_at(None)
+        entries = cluster.offer("compute", b"10", ahead)
+        [last] = cluster.offer("echo", run_timeout_ms=run_timeout_ms)
+        cluster.lease_to(cluster.connections[0], [*entries, last])
+        await cluster.until(lambda: last.state != "LEASED")
+        assert last.id in cluster.released
+        cluster.lease_only_at(cluster.nodes[0])
+        await cluster.succeed_once([*entries, last])
 
 
 @rule("W4")

@@ -191,9 +191,9 @@ test("a short run timeout limits the wait of a lease that is not the next", (con
   const batch = { executionIds: [1n, 2n], kinds: [{}, { runTimeoutMs: 800n }], kindIndexes: [0, 1] };
   const leases = new Leases(1, new Credit(), () => {});
   leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, batch))));
-  nowMs = 199;
+  nowMs = 79;
   assert.equal(leases.isStalled, false);
-  nowMs = 200;
+  nowMs = 80;
   assert.equal(leases.isStalled, true);
 });
 

@@ -242,7 +242,7 @@ class WorkerSession:
     def report_started(self, running: Sequence[Running]) -> None:
         self._session.report_started(running)
 
-    def check_suspend(self) -> None:
+    def check_clock(self) -> None:
         """Does nothing, because the session cannot expire while the cluster's clock is frozen."""
 
     def all_stuck(self, handlers: str) -> None:

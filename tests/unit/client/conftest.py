@@ -7,14 +7,15 @@ import pytest
 
 from raftsched.cli.local.cluster import LocalCluster
 from raftsched.cli.local.processes import free_ports
-from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams
+from raftsched.client.worker import ack_buffer, link, loop_watch, runners, session, stalls, streams, waits
 from tests.waiting import DEADLINE_S
 
 
 @pytest.fixture(autouse=True)
 def _never_release_waiting_work(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps workers from releasing executions that wait for a slot or a process, however slow this machine is."""
-    monkeypatch.setattr(link, "_MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(waits, "_MAX_WAIT_S", 60.0)
+    monkeypatch.setattr(waits, "_RUN_TIMEOUT_SHARE", float("inf"))
     monkeypatch.setattr(stalls, "_CHECK_INTERVAL_S", 60.0)
 
 

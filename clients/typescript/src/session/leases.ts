@@ -15,11 +15,14 @@ const PROGRESS_INTERVAL_MS = 1_000;
  * LeaseBatch can no longer arrive.
  */
 const DECLINED_FOR_MS = 300_000;
+/** Waiting leases are released for other workers if all slots are held and no handler ends for this long (rule W7). */
+const STALL_MS = 100;
 /**
- * Waiting leases are released for other workers: after the shorter time if all slots are held and no handler ends, and
- * after the longer time in any case. Run timeouts count from the lease, so a quarter of one shortens the longer time.
+ * A lease may wait for this share of its run timeout, within the two bounds (rule W36). The lower bound gives it the
+ * time to reach a free slot, however short its run timeout is.
  */
-const MIN_WAIT_MS = 100;
+const RUN_TIMEOUT_SHARE = 0.1;
+const MIN_WAIT_MS = 50;
 const MAX_WAIT_MS = 1_000;
 
 type Stop = Exclude<StopReason, "CANCELLED">;
@@ -98,14 +101,14 @@ export class Leases {
   /** Whether any lease has waited for too long. Call `collect` first. */
   get isStalled(): boolean {
     const now = nowMs();
-    const isFull = this.running.size >= this.concurrency && now - this.#advancedMs >= MIN_WAIT_MS;
+    const isFull = this.running.size >= this.concurrency && now - this.#advancedMs >= STALL_MS;
     for (const { batch, index } of this.#waiting) {
       const waitedMs = now - batch.receivedMs;
       // The leases behind this one have arrived no earlier.
       if (waitedMs < MIN_WAIT_MS) break;
-      if (isFull || waitedMs >= MAX_WAIT_MS) return true;
+      if (waitedMs >= (isFull ? STALL_MS : MAX_WAIT_MS)) return true;
       const { runTimeoutMs } = batch.received.kind(index);
-      if (runTimeoutMs && waitedMs >= Number(runTimeoutMs) / 4) return true;
+      if (runTimeoutMs && waitedMs >= Number(runTimeoutMs) * RUN_TIMEOUT_SHARE) return true;
     }
     return false;
   }

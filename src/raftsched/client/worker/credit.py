@@ -41,6 +41,10 @@ class CreditPolicy:
         # empty, and after `target` at most its first sample is older than the window.
         self._samples: deque[tuple[float, int]] = deque([(clock(), 0)])
 
+    def reset(self, completed: int) -> None:
+        """Forgets the recent throughput, so that the target grows again from `concurrency`."""
+        self._samples = deque([(self._clock(), completed)])
+
     def target(self, completed: int) -> int:
         """Returns the current target. `completed` is the number of executions finished since the worker started."""
         now_s = self._clock()

@@ -8,6 +8,7 @@ they omit.
 
 import logging
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Protocol
 
 from raftsched.client.dedup import HandlerCalls
@@ -82,6 +83,11 @@ class LeasedBlock(Block):
         self.done_ended_ms: list[int] = []
         # Stays empty until one of these successes has a result.
         self.done_results: list[bytes] = []
+
+    @cached_property
+    def shortest_run_timeout_ms(self) -> int:
+        """The shortest run timeout of the block's executions, or 0 if none has one."""
+        return min({kind.run_timeout_ms for kind in self.kinds} - {0}, default=0)
 
     def handler(self, index: int) -> Handler:
         return self.handlers[self.kind_indexes[index] if self.kind_indexes else 0]

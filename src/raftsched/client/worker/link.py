@@ -31,6 +31,7 @@ from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
 from raftsched.client.worker.streams import NodeStream, SessionOver
+from raftsched.client.worker.waits import WaitWatch
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
@@ -42,9 +43,6 @@ _MAX_UNCONFIRMED = 65_536
 # its even part of the target. It grants any smaller remainder after `_CREDIT_WAIT_S`.
 _CREDIT_STEPS = 4
 _CREDIT_WAIT_S = 0.02
-# Executions that have waited this long for a slot or a process are released to other workers, because their run timeout
-# is already counting. This happens when handlers slow down, or more of them than expected need a process.
-_MAX_WAIT_S = 2.0
 # After this many consecutive heartbeats without a response, all streams are reconnected, provided that the session is
 # close to expiry. The limit is a count and not a time, so that a pause of this process is not mistaken for unresponsive
 # nodes.
@@ -115,6 +113,7 @@ class Link:
         self._stalls = StallWatch(
             self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, release=self._release_unstarted
         )
+        self._waits = WaitWatch(self.pool, self._release_long_waiting)
         self._calls = HandlerCalls(addresses, credentials, token)
         # One stream per address, for the life of the link. Each stream reconnects by itself.
         self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
@@ -200,6 +199,7 @@ class Link:
         await asyncio.gather(*tasks, return_exceptions=True)
         await self.pool.close()
         self._stalls.close()
+        self._waits.close()
         if self._loop_watch is not None:
             self._loop_watch.close()
         await self._calls.close()
@@ -268,6 +268,7 @@ class Link:
             else:
                 session.take(message.lease_batch)
                 self._stalls.update()
+                self._waits.start()
         elif kind == "confirm":
             if not message.confirm.retry:
                 stream.confirmed()
@@ -331,9 +332,10 @@ class Link:
         if self.session is None or not self.session.report_started(running):
             self.pool.report_again()
 
-    def check_suspend(self) -> None:
+    def check_clock(self) -> None:
         if self.session is not None:
             self.session.check_suspend()
+            self._waits.catch_up()
 
     def all_stuck(self, handlers: str) -> None:
         if not self.failed.done():
@@ -462,7 +464,6 @@ class Link:
             session.ack_buffer.resend_overdue()
             self._probe_slow_streams(session, now_s)
             self._drop_silent_streams(session, now_s)
-            self._release_long_waiting(session)
             self._announce_new_handlers()
             if self._outstanding() > 2 * self._target():
                 # The target has dropped far below the unused credit, which was granted during a burst that is now over.
@@ -521,11 +522,14 @@ class Link:
                 stream.heartbeat_pending_since_s = None
                 stream.abort()
 
-    def _release_long_waiting(self, session: Session) -> None:
-        """Releases all unstarted executions if the oldest has waited for longer than `_MAX_WAIT_S`."""
-        if self.pool.waiting_for_s() > _MAX_WAIT_S:
-            count = session.release_unstarted()
-            logger.info("released %d executions: no handler slot or process became free in time", count)
+    def _release_long_waiting(self) -> None:
+        """Releases all unstarted executions. The credit is lowered first, or they would come back to this worker."""
+        if self.session is not None:
+            self._policy.reset(self.pool.finished)
+            self._withdraw_credit()
+            count = self.session.release_unstarted()
+            logger.debug("released %d executions: no handler slot or process became free in time", count)
+            self._request_work()
 
     async def _say_goodbye(self, session: Session) -> None:
         """Waits for outstanding confirmations, then ends the session with Goodbye on one stream."""

@@ -26,8 +26,12 @@ class PoolListener(Protocol):
 
     def report_started(self, running: Sequence[Running]) -> None: ...
 
-    def check_suspend(self) -> None:
-        """Checks for a system suspend, and stops all handlers if their leases may have expired during it."""
+    def check_clock(self) -> None:
+        """Acts on time that has passed while no timer could run.
+
+        It stops all handlers if their leases may have expired during a system suspend, and releases the waiting
+        executions if they are overdue.
+        """
 
     def all_stuck(self, handlers: str) -> None:
         """Called when stuck handlers occupy every slot. `handlers` lists their names."""

@@ -121,8 +121,8 @@ class RunnerPool:
         # The number of runners that have yielded between two handlers. They resume shortly, so no new runner is started
         # meanwhile.
         self._yielding = 0
-        # The wall-clock time of the last check for a system suspend. It limits the checks to one per millisecond.
-        self._suspend_checked_ms = 0
+        # The wall-clock time of the last call of `check_clock`. It limits the checks to one per millisecond.
+        self._clock_checked_ms = 0
         # The number of runners that the next `_spawn` may start.
         self._burst = 1
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
@@ -209,11 +209,10 @@ class RunnerPool:
         self._waiting.clear()
         return list(dropped.items())
 
-    def waiting_for_s(self) -> float:
-        """Returns how long the oldest waiting execution has waited for a slot or a process; 0 if none is waiting."""
-        if self._awaiting_process:
-            return self.now_s() - self._awaiting_process[0][0].received_s
-        return self.now_s() - self._waiting[0].received_s if self._waiting else 0.0
+    def waiting(self) -> list[tuple[LeasedBlock, range]]:
+        """Returns the executions that wait for a process or a slot. The ranges of indexes may include dropped ones."""
+        skipped = [(block, range(index, index + 1)) for block, index in self._awaiting_process]
+        return skipped + [(block, range(block.next, block.count)) for block in self._waiting]
 
     def stop(self, block: LeasedBlock, index: int, reason: StopReason) -> bool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
@@ -472,12 +471,12 @@ class RunnerPool:
                 # Other handlers have finished while this one ran, so it must have yielded to the event loop. A new time
                 # slice begins: the time for which this runner may call handlers without yielding.
                 slice_began_ms = ended_ms
-                if ended_ms != self._suspend_checked_ms:
-                    self._suspend_checked_ms = ended_ms
-                    self._listener.check_suspend()
+                if ended_ms != self._clock_checked_ms:
+                    self._clock_checked_ms = ended_ms
+                    self._listener.check_clock()
             elif not 0 <= ended_ms - slice_began_ms < _SLICE_MS:
                 if waiting:
-                    self._listener.check_suspend()
+                    self._listener.check_clock()
                     await self._yield_to_loop()
                 started_ms = slice_began_ms = time_ns() // 1_000_000
 
@@ -489,9 +488,9 @@ class RunnerPool:
         returns the next call. Otherwise it returns None, and `_run` handles the outcome.
         """
         done, now_ms = runner.current, time.time_ns() // 1_000_000
-        if now_ms != self._suspend_checked_ms:
-            self._suspend_checked_ms = now_ms
-            self._listener.check_suspend()
+        if now_ms != self._clock_checked_ms:
+            self._clock_checked_ms = now_ms
+            self._listener.check_clock()
         if done is None or done.stop_reason is not None or done.notes is not None:
             return None
         if not self._waiting or self._awaiting_process or self._blockers or (block := self._waiting[0]).dropped:

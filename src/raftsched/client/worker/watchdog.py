@@ -92,7 +92,7 @@ class HandlerWatchdog:
         self._timer = None
         if self._runners:
             self.start()
-        self._listener.check_suspend()
+        self._listener.check_clock()
         now_s = self._now_s()
         started: list[Running] = []
         stuck: list[Runner] = []

@@ -21,7 +21,7 @@ import pytest
 from raftsched.client import Client, Context, KeyClaim, Snooze, Worker, current_context, enable_tracing, tracing
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.spans import Spans
-from raftsched.client.worker import link, stalls
+from raftsched.client.worker import stalls, waits
 from raftsched.client.worker.runners import RunnerPool
 from raftsched.v1 import worker_pb2
 from tests.unit.client import handlers_for_processes
@@ -162,7 +162,7 @@ async def test_a_mix_of_all_kinds_of_work_ends_the_same_with_and_without_series(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # A slow machine must not make the worker release executions.
-    monkeypatch.setattr(link, "_MAX_WAIT_S", math.inf)
+    monkeypatch.setattr(waits, "_MAX_WAIT_S", math.inf)
     monkeypatch.setattr(stalls, "_STALL_CHECKS", math.inf)
     original, continuations = RunnerPool._continue_in_thread, []
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Context, InvalidField, PermanentError, StopReason, Worker
-from raftsched.client.worker import link
+from raftsched.client.worker import waits
 from raftsched.v1 import worker_pb2
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 from tests.waiting import DEADLINE_S
@@ -158,7 +158,7 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
 
 
 async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(link, "_MAX_WAIT_S", 0.2)
+    monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.2)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=2)
         gate = asyncio.Event()
@@ -181,7 +181,7 @@ async def test_executions_that_wait_behind_slow_handlers_are_released(monkeypatc
 
 async def test_executions_prefetched_before_handlers_slowed_down_are_released(monkeypatch: pytest.MonkeyPatch) -> None:
     """Slots keep becoming free, but too slowly for the executions at the end of the block."""
-    monkeypatch.setattr(link, "_MAX_WAIT_S", 0.4)
+    monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.4)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=1)
 

@@ -12,7 +12,7 @@ import pytest
 
 from raftsched.client import Context, Worker
 from raftsched.client.messages.lease_block import Block
-from raftsched.client.worker import link
+from raftsched.client.worker import waits
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.threads import DaemonThreads
 from raftsched.v1 import worker_pb2
@@ -163,7 +163,7 @@ async def test_an_execution_waiting_for_a_process_counts_as_unstarted_and_is_rel
             cluster.lease_to(connection, [quick])
             await cluster.until(lambda: quick.state == "SUCCEEDED")
             assert (worker.stats.running, worker.stats.waiting) == (1, 2)
-            monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
+            monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.0)
             await cluster.until(lambda: cluster.released)
             assert cluster.released == [entry.id for entry in entries[2:]]
             await cluster.until(lambda: entries[0].started)

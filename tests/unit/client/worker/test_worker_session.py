@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import Context, StopReason, Worker
-from raftsched.client.worker import link, session, streams
+from raftsched.client.worker import link, session, streams, waits
 from raftsched.v1 import worker_pb2
 from tests.unit.client.conftest import WorkerClock
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, serving
@@ -73,7 +73,7 @@ async def test_releases_made_while_disconnected_are_sent_after_reconnecting(
             send_cancel(connection, entries[1], 1)
             await cluster.until(lambda: cluster.cancel_answers)
             await node.stop()
-            monkeypatch.setattr(link, "_MAX_WAIT_S", 0.0)
+            monkeypatch.setattr(waits, "_MAX_WAIT_S", 0.0)
             await cluster.until(lambda: worker.stats.waiting == 0)
             await node.start()
             await cluster.until(lambda: set(cluster.released) == {entry.id for entry in entries[1:]})
