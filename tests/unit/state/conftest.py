@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.model import levels
 from raftsched.state.memory import catalog
 from raftsched.state.rules.firing import fire_batch
 from raftsched.state.rules.firing.fire_batch import Batch
@@ -15,9 +16,15 @@ pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[Node]:
+def node_level() -> int:
+    """The level of `node`. A test of an earlier level overrides this fixture."""
+    return levels.HIGHEST
+
+
+@pytest.fixture
+def node(tmp_path: Path, node_level: int) -> Iterator[Node]:
     """A test node with an empty store. Its invariants are checked after the test."""
-    made = Node(tmp_path / "state")
+    made = Node(tmp_path / "state", level=node_level)
     yield made
     made.check()
     made.machine.close()

@@ -3,10 +3,12 @@ import pytest
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import lease_blocks
-from raftsched.store import id_columns, keys
+from raftsched.store import arrays, id_columns, keys, rows
 from tests.unit.state.support.machines import Node, profile
 
 SESSION = 7
+# An execution that is in no block.
+OTHER = 99
 
 
 def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
@@ -15,7 +17,10 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     context.token = 9
     settings = profile()
     interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True))
-    lease_blocks.add(context, SESSION, id_columns.pack_ids(executions), {interned.id: len(executions)})
+    execution_row = rows.changed_execution(bytes(rows.EXECUTION_BYTES), profile=interned.id)
+    for execution in (*executions, OTHER):
+        context.executions.add(keys.pack_id(execution), execution_row)
+    lease_blocks.add(context, SESSION, context.executions.read(arrays.ints(executions)))
     return context, keys.lease(SESSION, 9)
 
 
@@ -56,6 +61,6 @@ def test_bytes_that_straddle_two_ids_are_not_mistaken_for_an_id(node: Node) -> N
 def test_an_execution_that_is_not_in_the_block_cannot_be_removed(node: Node) -> None:
     context, key = block(node, 1, 2)
     with pytest.raises(ImpossibleState):
-        lease_blocks.remove(context, key, id_columns.pack_ids([3]))
+        lease_blocks.remove(context, key, id_columns.pack_ids([OTHER]))
     with pytest.raises(ImpossibleState):
         lease_blocks.remove(context, keys.lease(SESSION, 8), id_columns.pack_ids([1]))

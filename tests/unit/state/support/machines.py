@@ -137,6 +137,7 @@ class Node:
     def __init__(self, directory: Path, node_id: int = 1, level: int = levels.HIGHEST) -> None:
         self.directory = directory
         self.node_id = node_id
+        self.first_level = level
         self.now_ms = START_MS
         # The request number of the next command.
         self.next_request = 1
@@ -302,6 +303,9 @@ class Node:
     def table(self, name: str) -> list[tuple[bytes, bytes]]:
         if name == "executions":
             return list(ExecutionReader(Writer(self.store)).scan())
+        if name == "results":
+            reader = ExecutionReader(Writer(self.store))
+            return [(key, result) for key, _ in reader.scan() if (result := reader.result(key)[1:])]
         if name == "due":
             return [(key, row[1][:1]) for row in self._stored(name) for key in due.keys_of_row(row)]
         return self._stored(name)
@@ -502,7 +506,7 @@ def wrapped(operation: Any) -> command_pb2.Command:
 
 def replayed(node: Node, directory: Path, commit_after: Iterable[int] = ()) -> Node:
     """Returns a second node that has applied the same entries, committing after the entry numbers in `commit_after`."""
-    other = Node(directory, node_id=9)
+    other = Node(directory, node_id=9, level=node.first_level)
     commits = set(commit_after)
     for number, entry in enumerate(node.entries, 1):
         other.apply(entry)

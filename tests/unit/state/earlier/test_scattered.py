@@ -16,7 +16,7 @@ from raftsched.state.memory import catalog
 from raftsched.state.results import Acknowledged, Leased
 from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
-from raftsched.store.executions import table
+from raftsched.store.earlier import executions as table
 from raftsched.store.records import feed_rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.call_counts import calls_of, modules_called_by
@@ -90,9 +90,14 @@ def history(node: Node) -> tuple[dict[int, Any], Counter[Any]]:
     return by_job, events
 
 
+@pytest.fixture
+def node_level() -> int:
+    return levels.LEVEL_3
+
+
 @pytest.fixture(scope="module")
 def drained(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    node = Node(tmp_path_factory.mktemp("drained"))
+    node = Node(tmp_path_factory.mktemp("drained"), level=levels.LEVEL_3)
     with closing(node.machine):
         drain(node)
         yield node
@@ -109,13 +114,13 @@ def test_level_2_gives_the_same_history_whenever_the_level_rises(
         assert history(earlier) == history(drained)
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_2, levels.LEVEL_3])
-def test_the_code_of_earlier_levels_runs_only_until_the_rise_to_level_3(tmp_path: Path, level: int) -> None:
+@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
+def test_the_code_of_earlier_levels_runs_only_until_the_rise_to_level_4(tmp_path: Path, level: int) -> None:
     node = Node(tmp_path, level=levels.LEVEL_1)
     with closing(node.machine):
         node.batch(*[command_pb2.SetLevel(level=following) for following in range(levels.LEVEL_2, level + 1)])
         called = {name for name in modules_called_by(lambda: drain(node)) if name.startswith("raftsched.state.earlier")}
-        assert bool(called) == (level < levels.LEVEL_3), called
+        assert bool(called) == (level < levels.LEVEL_4), called
 
 
 def test_results_and_run_times_are_stored_with_the_right_executions(drained: Node) -> None:
@@ -146,7 +151,7 @@ def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
 ) -> None:
     monkeypatch.setattr(table, "MOST_CONVERTED_CHUNKS", 1)
     monkeypatch.setattr(fire_order, "is_predictable", lambda _lanes: True)
-    wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
+    wide, small = Node(tmp_path / "wide", level=levels.LEVEL_3), Node(tmp_path / "small", level=levels.LEVEL_3)
     with closing(wide.machine), closing(small.machine):
         create_mixed(wide, 1_000, tenants=1_000)
         wide.fire()
@@ -159,7 +164,7 @@ def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
 
 def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, float]]:
     """Returns the calls and the rows written per execution, by command."""
-    node = Node(directory)
+    node = Node(directory, level=levels.LEVEL_3)
     with closing(node.machine):
         session = node.open_session()
         create_mixed(node, jobs, tenants)
@@ -193,7 +198,7 @@ def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: 
 @pytest.mark.parametrize("by", ["tenant", "concurrency_key"])
 def test_a_lease_costs_the_same_however_many_lanes_wait(tmp_path: Path, by: str) -> None:
     def calls_of_lease(lanes: int) -> int:
-        node = Node(tmp_path / str(lanes))
+        node = Node(tmp_path / str(lanes), level=levels.LEVEL_3)
         with closing(node.machine):
             limit = {"concurrency_limit": 9} if by == "concurrency_key" else {}
             command = create_command(3 * lanes)
@@ -232,8 +237,8 @@ def test_a_lease_that_selects_several_times_splits_segments_only_once(
     create_mixed(node, 1_000)
     node.fire(1_000)
     lease = command_pb2.Lease(session=session, queues=[QUEUE], limit=500, payload_bytes_limit=300)
-    loosen = table.Executions._convert_to_rows
-    with mock.patch.object(table.Executions, "_convert_to_rows", autospec=True, side_effect=loosen) as loosening:
+    loosen = table.GroupWriter._convert_to_rows
+    with mock.patch.object(table.GroupWriter, "_convert_to_rows", autospec=True, side_effect=loosen) as loosening:
         assert 0 < len(node.want(Leased, lease).executions) < 500
     assert loosening.call_count == 1
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier.executions import FEWEST_IN_COLUMNS, GroupReader, GroupWriter
 from raftsched.store.environment import Store
-from raftsched.store.executions.table import FEWEST_IN_COLUMNS, ExecutionReader, Executions
 from raftsched.store.writer import Writer
 
 LAST = 5 * columns.CHUNK
@@ -24,7 +24,7 @@ class Kept:
 
     def __init__(self, directory: Path) -> None:
         self.store = Store(directory)
-        self.executions = Executions(Writer(self.store))
+        self.executions = GroupWriter(Writer(self.store))
         self.rows: dict[int, bytes] = {}
 
     def put_rows(self, numbers: list[int], rng: random.Random) -> None:
@@ -152,8 +152,8 @@ def test_readers_see_what_is_committed(tmp_path: Path) -> None:
     kept.store.commit()
     kept.put_segment(1, 100, rng)
     with kept.store.read() as view:
-        assert len(list(ExecutionReader(view).scan())) == 100
-        assert ExecutionReader(view).get(keys.pack_id(1)) != kept.rows[1]
+        assert len(list(GroupReader(view).scan())) == 100
+        assert GroupReader(view).get(keys.pack_id(1)) != kept.rows[1]
 
 
 @pytest.mark.parametrize("cut", [1, 20, 100])

@@ -1,0 +1,211 @@
+"""The execution store against a dict: whatever is written, in whatever way, is what every reader then finds."""
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.model.errors import ImpossibleState, StoreCorrupt
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import arrays, keys, rows
+from raftsched.store.content import content_hash
+from raftsched.store.environment import Store
+from raftsched.store.executions import blocks, cache, pointers
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.executions.writing import Executions
+from raftsched.store.writer import Writer
+
+TABLES = ("execution_blocks", "block_references", "execution_pointers", "pointer_log", "execution_index", "executions")
+ERRORS = ("", "no user 17\n  at line 1", "no user 4\n  at line 1", "größer\n\n", "x" * 4_000)
+UNFINISHED = (ExecutionState.PENDING, ExecutionState.LEASED, ExecutionState.FAILED)
+
+
+class NoEvents:
+    def execution(self, *_: object) -> None: ...
+
+    def executions(self, *_: object) -> None: ...
+
+
+class Kept:
+    """A store, and what it should hold."""
+
+    def __init__(self, directory: Path, seed: int = 0) -> None:
+        self.store, self.rng = Store(directory, durable=False), random.Random(seed)
+        self.writer = Writer(self.store)
+        self.rows: dict[int, bytes] = {}
+        self.results: dict[int, bytes] = {}
+        self.newest = 0
+        self.restart()
+
+    def restart(self) -> None:
+        self.store.commit()
+        self.store.abort()
+        self.executions = Executions(self.writer, NoEvents())
+
+    def batch(self, ids: list[int], status: ExecutionState) -> ExecutionBatch:
+        """Makes up new rows for these executions, and expects them from now on."""
+        rng = self.rng
+        for execution in ids:
+            self.rows[execution] = rows.changed_execution(
+                keys.pack_id(rng.getrandbits(20)).ljust(rows.EXECUTION_BYTES, b"\0"),
+                status=bytes((status,)),
+                ended_ms=rng.getrandbits(12),
+                error=rng.choice(ERRORS) if rng.random() < 0.1 else None,
+            )
+        return ExecutionBatch.of_rows([*map(keys.pack_id, ids)], [self.rows[execution] for execution in ids])
+
+    def new(self, count: int) -> ExecutionBatch:
+        self.newest += count
+        return self.batch([*range(self.newest - count + 1, self.newest + 1)], ExecutionState.PENDING)
+
+    def succeed(self, ids: list[int]) -> None:
+        results = [b"\1result of %d;" % execution * self.rng.choice((0, 1, 1, 90)) for execution in ids]
+        self.executions.write(self.batch(ids, ExecutionState.SUCCEEDED), results)
+        self.results |= dict(zip(ids, results, strict=True))
+
+    def delete(self, ids: list[int]) -> None:
+        self.executions.delete([*map(keys.pack_id, sorted(ids))])
+        for execution in ids:
+            del self.rows[execution]
+            self.results.pop(execution, None)
+
+    def step(self) -> None:
+        rng, executions = self.rng, self.executions
+        count = rng.choice((1, 3, 40, 600))
+        some = rng.sample(sorted(self.rows), min(count, len(self.rows)))
+        unfinished = [execution for execution in some if execution not in self.results]
+        match rng.randrange(7) if unfinished else 0:
+            case 0:
+                executions.append(self.new(count))
+            case 1:
+                executions.write(self.batch(unfinished, rng.choice(UNFINISHED)))
+            case 2:
+                self.succeed(unfinished)
+            case 3:
+                self.delete(some)
+            case 4:
+                executions.compact(count)
+            case _:
+                for item in self.new(min(count, 50)).items():
+                    executions.add(*item)
+                for execution in (*some[:50], self.newest):
+                    status = ExecutionState.SUCCEEDED if execution in self.results else rng.choice(UNFINISHED)
+                    executions.put(*self.batch([execution], status).items()[0])
+
+    def check_lookups(self, reader: ExecutionReader, rng: random.Random) -> list[int]:
+        asked = [*rng.choices(range(self.newest + 9), k=rng.choice((1, 30, 300))), self.newest]
+        found, exists = reader.find(arrays.ints(asked))
+        assert found.items() == [(keys.pack_id(one), self.rows[one]) for one in asked if one in self.rows]
+        assert exists.tolist() == [one in self.rows for one in asked]
+        assert [reader.get(keys.pack_id(one)) for one in asked[:9]] == [self.rows.get(one) for one in asked[:9]]
+        return asked
+
+    def check(self, reader: ExecutionReader, rng: random.Random) -> None:
+        asked = self.check_lookups(reader, rng)
+        statuses = [self.rows[one][rows.EXECUTION_STATUS] if one in self.rows else 0 for one in asked]
+        assert reader.statuses(arrays.ints(asked)).tolist() == statuses
+        assert [reader.result(keys.pack_id(one)) for one in asked] == [self.results.get(one, b"") for one in asked]
+        for until in (asked[0], keys.MAX_ID):
+            assert reader.newest_until(until) == max((one for one in self.rows if one <= until), default=0)
+        later = [(keys.pack_id(one), row) for one, row in sorted(self.rows.items()) if one >= asked[0]]
+        assert list(reader.scan(keys.pack_id(asked[0]))) == later
+
+    def stored(self, *names: str) -> bytes:
+        self.store.commit()
+        return b"".join(
+            key + row for name in names for key, row in self.writer.cursor(getattr(self.store.tables, name))
+        )
+
+
+@pytest.fixture
+def kept(tmp_path: Path) -> Iterator[Kept]:
+    made = Kept(tmp_path)
+    yield made
+    made.store.close()
+
+
+def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]:
+    """Makes generated changes to a store of level 3, and then deletes all. Returns the digest and the content's hash."""
+    kept, own_rng = Kept(directory, seed), random.Random(restart_share)
+    earlier = kept.new(300)
+    kept.executions.earlier.put_many(earlier.execution_keys(), earlier.rows())
+    kept.restart()
+    for _ in range(40):
+        kept.step()
+        kept.check_lookups(kept.executions, own_rng)
+        kept.executions.flush()
+        if own_rng.random() < restart_share:
+            kept.check(kept.executions, own_rng)
+            kept.restart()
+            with kept.store.read() as view:
+                kept.check(ExecutionReader(view), own_rng)
+    kept.store.commit()
+    hashes = kept.writer.take_digest(), content_hash(kept.writer.view())[0]
+    kept.delete(list(kept.rows))
+    assert not kept.stored(*TABLES, "execution_columns")
+    kept.store.close()
+    return hashes
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    undisturbed = run(tmp_path / "one", seed, restart_share=0)
+    monkeypatch.setattr(cache, "FEWEST_SLOTS", 128)
+    monkeypatch.setattr(cache, "MOST_TAIL_BYTES", 20_000)
+    assert run(tmp_path / "other", seed, restart_share=0.25) == undisturbed
+
+
+def test_the_cache_keeps_its_executions_when_it_grows_and_is_emptied_when_it_shrinks(kept: Kept) -> None:
+    kept.newest = 3 * cache.FEWEST_SLOTS - 50
+    batch, held = kept.new(100), kept.executions.cache
+    held.put(batch)
+    held.fit(cache.FEWEST_SLOTS)
+    assert held.find(arrays.id_range(0, 4 * cache.FEWEST_SLOTS))[0].items() == batch.items()
+    held.fit(0)
+    assert not held.find(batch.ids)[0]
+
+
+def test_a_survivor_keeps_neither_the_results_nor_the_space_of_its_neighbours(kept: Kept) -> None:
+    kept.executions.append(kept.new(400))
+    kept.succeed(list(kept.rows))
+    survivor = min(one for one, result in kept.results.items() if 0 < len(result) + len(kept.rows[one]) - 87 < 20)
+    kept.delete([one for one in kept.rows if one != survivor])
+    kept.executions.compact(1_000)
+    assert kept.stored(*TABLES).count(b"result of") == 1
+    assert len(kept.stored(*TABLES)) < 300
+    kept.check(ExecutionReader(kept.writer), kept.rng)
+
+
+def test_scattered_changes_leave_the_pages_alone_until_each_has_several(kept: Kept) -> None:
+    pages = 40
+    kept.executions.append(kept.new(pages * pointers.PAGE_IDS))
+    before = kept.stored("execution_pointers")
+    for offset in range(1, pointers.ENTRIES_PER_PAGE + 1):
+        assert kept.stored("execution_pointers") == before
+        kept.executions.write(kept.batch([*range(offset, kept.newest, pointers.PAGE_IDS)], ExecutionState.LEASED))
+    assert kept.stored("execution_pointers") != before
+    assert not kept.stored("pointer_log")
+
+
+def test_large_results_are_spread_over_blocks(kept: Kept) -> None:
+    parts = list(blocks.split(kept.new(10), [bytes(blocks.ENOUGH_BYTES)] * 10))
+    assert [(len(part), len(results)) for part, results in parts] == [(1, 1)] * 10
+
+
+def test_bytes_that_straddle_two_ids_are_not_mistaken_for_an_id(kept: Kept) -> None:
+    block = blocks.Block(blocks.pack(kept.batch([256, 1, 65_536], ExecutionState.PENDING)))
+    assert block.row(keys.pack_id(65_536)) == kept.rows[65_536]
+
+
+def test_a_missing_execution_and_a_torn_block_are_reported(kept: Kept) -> None:
+    with pytest.raises(ImpossibleState):
+        kept.executions.read(arrays.ints([1]))
+    value = blocks.pack(kept.new(20))
+    with pytest.raises(StoreCorrupt):
+        blocks.Block(value[:-1])
+    with pytest.raises(StoreCorrupt):
+        blocks.Block(value).row(keys.pack_id(21))
