@@ -5,14 +5,13 @@ enforced. `guard.py` does the enforcing.
 """
 
 import copy
-import re
 from bisect import bisect_right
 from functools import partial
 
 from raftsched.access_tokens import new_token
 from raftsched.api.access import required_roles
+from raftsched.api.access.grant_checks import check_name, validated_grant
 from raftsched.api.access.guard import Call, Guard, call_of, observe
-from raftsched.api.access.identities import NODE_TOKEN_ROLES
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -21,14 +20,12 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.internal.v1.grants_pb2 import SignIn
-from raftsched.model import grant_changes, grants, levels, limits
+from raftsched.model import grant_changes, grants, levels
 from raftsched.model.errors import InvalidField
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.state.memory.access import AccessState
 from raftsched.v1 import access_pb2, access_pb2_grpc, job_pb2
 from raftsched.v1.access_pb2 import Grant
-
-_LONGEST_LIFE_MS = 36_500 * limits.DAY_MS
 
 
 class AccessService(access_pb2_grpc.AccessServiceServicer):
@@ -97,7 +94,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     async def RevokeGrant(
         self, request: access_pb2.RevokeGrantRequest, context: RpcContext
     ) -> access_pb2.RevokeGrantResponse:
-        _check_name(request.name, "name")
+        check_name(request.name, "name")
         if request.namespace:
             validate.check_namespace(request.namespace)
         observe(context, partial(self._rehearse, request.name, None))
@@ -232,46 +229,3 @@ def _validated_overlap_ms(request: access_pb2.CreateGrantRequest, grant: Grant) 
     if not request.replace or grant.kind != access_pb2.GRANT_KIND_TOKEN:
         raise InvalidField("applies only to the replacement of a token; set replace too", field="overlap")
     return validate.duration_ms(request.overlap, "overlap", low_ms=1_000, high_ms=grants.OVERLAP_MAX_MS)
-
-
-def validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Grant:
-    """Validates the requested grant, and returns a copy with defaults filled in. Raises InvalidField."""
-    grant = Grant()
-    grant.CopyFrom(request.grant)
-    grant.kind = grant.kind or access_pb2.GRANT_KIND_TOKEN
-    _check_name(grant.name, "grant.name")
-    if grant.name in NODE_TOKEN_ROLES or (grant.name == grants.ANY and grant.kind != access_pb2.GRANT_KIND_PERSON):
-        raise InvalidField(f"{grant.name} is reserved; choose another name", field="grant.name")
-    if not grant.role or grant.role not in access_pb2.Role.values():
-        raise InvalidField("must be VIEWER, OPERATOR, EDITOR, ADMIN or WORKER", field="grant.role")
-    if grant.kind not in access_pb2.GrantKind.values():
-        raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
-    if grant.namespace:
-        validate.check_namespace(grant.namespace, "grant.namespace")
-    if len(grant.queues) > limits.SESSION_QUEUES_MAX:
-        raise InvalidField(f"at most {limits.SESSION_QUEUES_MAX} queues are allowed", field="grant.queues")
-    for queue in set(grant.queues) - {grants.ANY}:
-        validate.check_queue(queue, "grant.queues")
-    if grants.is_cluster_admin(grant) and grant.queues and grants.ANY not in grant.queues:
-        raise InvalidField("cannot restrict an admin of all namespaces, who may create any token", field="grant.queues")
-    validate.check_text(grant.note, grants.NOTE_MAX_LENGTH, "grant.note")
-    for field, _ in grant.ListFields():
-        if field.name in ("create_time", "expired", "overlap_end_time"):
-            raise InvalidField("set by the server only; leave it unset", field=f"grant.{field.name}")
-    if request.token_sha256 and not re.fullmatch(r"[0-9a-fA-F]{64}", request.token_sha256):
-        raise InvalidField("must be 64 hexadecimal digits", field="token_sha256")
-    if request.HasField("expires_in"):
-        if grant.HasField("expire_time"):
-            raise InvalidField("contradicts grant.expire_time; set only one of them", field="expires_in")
-        life_ms = validate.duration_ms(request.expires_in, "expires_in", low_ms=1_000, high_ms=_LONGEST_LIFE_MS)
-        grant.expire_time.FromMilliseconds(now_ms + life_ms)
-    elif grant.HasField("expire_time") and validate.timestamp_ms(grant.expire_time, "grant.expire_time") <= now_ms:
-        raise InvalidField("lies in the past", field="grant.expire_time")
-    grants.fill_defaults(grant)
-    return grant
-
-
-def _check_name(name: str, field: str) -> None:
-    if not (1 <= len(name) <= grants.NAME_MAX_LENGTH and name.isprintable() and name == name.strip()):
-        message = f"must have 1–{grants.NAME_MAX_LENGTH} printable characters, and no blank at either end"
-        raise InvalidField(message, field=field)

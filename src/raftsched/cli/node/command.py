@@ -175,6 +175,8 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
     \b
     Exit codes: 0 drained, 1 could not start or had to stop (the last lines of the log say why), 2 wrong settings.
     """
+    # NumPy's linear algebra library would start a thread for each core when it is loaded. A node never calls it.
+    os.environ.update(OPENBLAS_NUM_THREADS="1", MKL_NUM_THREADS="1", OMP_NUM_THREADS="1")
     with exit_on_failure(as_json=False):
         try:
             if len({number for number, _ in peers}) != len(peers):

@@ -40,8 +40,8 @@ def read_initial_tokens(path: Path) -> tuple[PutGrant, ...]:
 
 def initial_grant(name: str, table: Any) -> PutGrant:
     """Converts one table of the file, by the rules of `token create`. Raises InvalidField."""
-    # Imported here so that help pages load without the API's services.
-    from raftsched.api.access.service import validated_grant
+    # Imported here so that help pages load without the API.
+    from raftsched.api.access.grant_checks import validated_grant
 
     if not isinstance(table, dict) or not table.keys() <= set(_KEYS):
         raise InvalidField(f"must be a table with no other keys than {', '.join(_KEYS)}", field="token")
