@@ -31,6 +31,8 @@ class StateMachine(Protocol):
     committed_index: int
     # The number of rows written since the last `commit`.
     dirty_ops: int
+    # The number of changes of executions that were stored in batches since then. A batch takes only a few rows.
+    dirty_executions: int
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
         """Applies a serialized internal.v1.Entry, or b"" for a no-op. Any error that it raises is fatal."""

@@ -7,10 +7,10 @@ survives a power loss, which limits log compaction.
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import StateMachine
 
-# Once BUSY_OPS written rows are uncommitted and entries keep coming, the commit is delayed for up to BUSY_INTERVALS
-# times `state_commit_interval_ms`. That saves disk writes: later entries often change the same pages again, and a
-# commit writes each page only once.
-BUSY_OPS, BUSY_INTERVALS = 10_000, 3
+# Once BUSY_OPS written rows or BUSY_EXECUTIONS changes of executions are uncommitted and entries keep coming, the
+# commit is delayed for up to BUSY_INTERVALS times `state_commit_interval_ms`. That saves disk writes: later entries
+# often change the same pages again, and a commit writes each page only once.
+BUSY_OPS, BUSY_EXECUTIONS, BUSY_INTERVALS = 10_000, 500, 4
 
 
 class StateCommits:
@@ -78,6 +78,7 @@ class StateCommits:
             return float("inf")
         if self._is_requested and is_idle:
             return self._dirty_since_s
-        if self._is_requested or self._machine.dirty_ops < BUSY_OPS:
+        is_busy = self._machine.dirty_ops >= BUSY_OPS or self._machine.dirty_executions >= BUSY_EXECUTIONS
+        if self._is_requested or not is_busy:
             return self._dirty_since_s + self._interval_s
         return min(self._applied_s + self._interval_s, self._dirty_since_s + BUSY_INTERVALS * self._interval_s)

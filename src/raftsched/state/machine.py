@@ -71,7 +71,7 @@ class Machine:
     * `digest` is a 16-byte hash over every write so far. Invariant: replicas at the same index have the same digest.
     * `committed_index` is the last index in a committed LMDB transaction, which is what readers on other threads see.
       It is not Raft's commit index. A power loss can undo the latest commit, but no earlier one.
-    * `dirty_ops` counts the rows written since the last commit.
+    * `dirty_ops` counts the rows written since the last commit, and `dirty_executions` the executions in batches.
     """
 
     # The cluster level, which selects behaviour and formats. A command or field may be proposed only once the cluster
@@ -99,7 +99,7 @@ class Machine:
         self.job_metrics = JobMetrics()
         # Called on the core thread when `access` has changed.
         self.access_watchers: list[Callable[[], None]] = []
-        self.dirty_ops = 0
+        self.dirty_ops = self.dirty_executions = 0
         self._load()
 
     def _load(self) -> None:
@@ -161,6 +161,7 @@ class Machine:
         if context.feed.changes:
             stored_counts.apply_changes(context)
             raise_and_resolve(context)
+            self.dirty_executions += context.feed.batched_executions()
             context.feed.append(index, context.now_ms)
         writer = context.writer
         state = context.state
@@ -268,7 +269,7 @@ class Machine:
         except CORRUPTION_ERRORS as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error} in a commit") from error
         self.committed_index = self.applied_index
-        self.dirty_ops = 0
+        self.dirty_ops = self.dirty_executions = 0
         context.catalog.trim()
 
     def install_snapshot(self, path: Path) -> None:
@@ -280,7 +281,7 @@ class Machine:
             self._store.install(path)
         finally:
             self._store.abort()
-            self.dirty_ops = 0
+            self.dirty_ops = self.dirty_executions = 0
             self._load()
 
     def close(self) -> None:

@@ -11,7 +11,7 @@ from raftsched.raft.command_queue import CommandQueue
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.progress import Mode, Progress
 from raftsched.raft.reads import ReadBarriers
-from raftsched.raft.state_commits import BUSY_OPS, StateCommits
+from raftsched.raft.state_commits import BUSY_EXECUTIONS, BUSY_OPS, StateCommits
 from tests.unit.raft.support import ChainMachine
 from tests.waiting import DEADLINE_S
 
@@ -127,14 +127,15 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
 
 @pytest.mark.parametrize(
     ("last_applied_s", "is_read", "due_s"),
-    [(1.0, False, 1.2), (1.15, False, 1.35), (1.55, False, 1.6), (1.15, True, 1.2)],
+    [(1.0, False, 1.2), (1.15, False, 1.35), (1.75, False, 1.8), (1.15, True, 1.2)],
 )
+@pytest.mark.parametrize("dirty", [(BUSY_OPS, 0), (1, BUSY_EXECUTIONS)])
 def test_a_busy_state_is_committed_later_while_entries_keep_coming_and_no_reader_waits(
-    tmp_path: Path, last_applied_s: float, is_read: bool, due_s: float
+    tmp_path: Path, last_applied_s: float, is_read: bool, due_s: float, dirty: tuple[int, int]
 ) -> None:
     machine = ChainMachine(tmp_path / "state.json")
     commits = StateCommits(RaftConfig(node_id=1, peers=[1], snapshot_dir=tmp_path), machine)
-    machine.dirty_ops = BUSY_OPS
+    machine.dirty_ops, machine.dirty_executions = dirty
     commits.applied(1.0)
     commits.applied(last_applied_s)
     if is_read:

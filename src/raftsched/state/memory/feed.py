@@ -114,6 +114,10 @@ class Feed:
     def executions(self, event_type: int, batch: ExecutionBatch) -> None:
         self.changes.append(BatchChange(event_type, batch, self._catalog.columns(batch["profile"])))
 
+    def batched_executions(self) -> int:
+        """Counts the executions in the current entry's batches."""
+        return sum(len(change.executions) for change in self.changes if isinstance(change, BatchChange))
+
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None:
         change = self._change(event_type, self._catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source)
         change.execution_keys.append(execution_key)
