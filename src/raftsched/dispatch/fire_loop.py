@@ -9,6 +9,7 @@ The loop runs on the core thread. It sleeps until the next due time, or until an
 from collections.abc import Callable, Collection
 
 from raftsched.dispatch.fire_ahead import FireAhead
+from raftsched.dispatch.lease_loop import BACKLOG_FROM
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Result
@@ -27,6 +28,9 @@ READY_ENOUGH_SHARED = 1_000_000
 # The wait after a Fire that fired nothing. That happens when a row is due by this node's clock but not yet by the
 # replicated clock, which advances with each entry.
 CLOCK_BEHIND_WAIT_S = 0.01
+# The wait after a Fire that left nothing due, while every worker group has at least BACKLOG_FROM executions to lease.
+# Retries with jitter come due one by one, and each would otherwise cost a command.
+BACKLOG_WAIT_S = 0.05
 # Firing counts as behind once the oldest row has been due this long. Other lanes' rows may then have to go first.
 BEHIND_MS = 100
 
@@ -117,6 +121,16 @@ class FireLoop:
         self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
+        elif not result.more and self._all_workers_have_a_backlog():
+            self._not_before_s = self._clock.monotonic() + BACKLOG_WAIT_S
+
+    def _all_workers_have_a_backlog(self) -> bool:
+        served = self._served_queues()
+        return bool(served) and all(
+            self._machine.leasable(queue, handlers) >= BACKLOG_FROM
+            for queue in served
+            for handlers in self._machine.worker_groups_of(queue)
+        )
 
     def _due_ms(self) -> int | None:
         """Returns the earliest due time in this node's shards. It is read once for each applied entry."""

@@ -37,6 +37,8 @@ REFILL_WAIT_MAX_S = 0.4
 OTHERS_FIRST_S = 0.02
 # The other nodes do not wait if at least this many executions are ready.
 ENOUGH_FOR_ALL = 1_000
+# A stream whose worker could lease this many more executions has a backlog; see report_batcher.py.
+BACKLOG_FROM = 1_000
 # The most streams for which one step proposes a Lease in a worker group, and the most that one step reviews.
 STREAMS_AT_ONCE = 200
 # How often each stream is *reviewed*: its worker groups are updated from its session's handlers in the replicated
@@ -181,6 +183,11 @@ class LeaseLoop:
         if stream is not None:
             stream.payload_bytes_limit = min(free_bytes, PAYLOAD_BYTES_LIMIT)
             self._update_availability(stream_id, stream)
+
+    def has_backlog(self, stream_id: int) -> bool:
+        """Whether many executions wait for an open stream's worker. Those that wait for a limit do not count."""
+        worker_groups = self._streams[stream_id].worker_groups
+        return sum(self._machine.leasable(one.queue, one.handlers) for one in worker_groups) >= BACKLOG_FROM
 
     def stop(self) -> None:
         """Withdraws the credit of all streams, when the node begins to drain."""

@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
+from raftsched.dispatch.report_batcher import ReportBatcher
 from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
@@ -57,6 +58,8 @@ class WorkerHub:
     def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
         """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
         self._relay = relay
+        # All streams of the node share it.
+        self.reports = ReportBatcher()
         # By session: its streams to this node, oldest first. Invariant: no list is empty.
         self._streams: dict[int, list[ConnectedStream]] = defaultdict(list)
         # By number of an open question: its execution, and whether the response must be relayed to the other nodes.

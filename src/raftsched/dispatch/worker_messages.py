@@ -100,18 +100,19 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 field=f"ack.leases[{number}].result_encodings",
             )
         items = _check_items(items + count, "ack.leases")
-        sizes = list(map(len, completed.results))
-        fitting = completed
-        if max(sizes, default=0) > RESULT_MAX_BYTES:
+        fitting, results = completed, completed.results[:]
+        size_bytes = len(b"".join(results))
+        if size_bytes > RESULT_MAX_BYTES and max(map(len, results)) > RESULT_MAX_BYTES:
             fitting = _without_too_large(completed, too_large)
-            sizes = list(map(len, fitting.results))
-        result_bytes += sum(sizes)
+            results = fitting.results[:]
+            size_bytes = sum(map(len, results))
+        result_bytes += size_bytes
         command.ack.blocks.add(
             token=fitting.token,
             executions=pack_ids(fitting.execution_ids[:]),
             started_ms=pack_ids(fitting.started_ms[:]),
             ended_ms=pack_ids(fitting.ended_ms[:]),
-            results=fitting.results,
+            results=results,
             result_encodings=_packed_encodings(fitting.result_encodings[:]),
         )
     if result_bytes > MAX_RESULT_BYTES:

@@ -15,6 +15,7 @@ from typing import ParamSpec, Protocol
 from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_loop import LeaseLoop
 from raftsched.dispatch.lease_pace import LeasePace
+from raftsched.dispatch.report_batcher import Report
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
@@ -117,7 +118,7 @@ class WorkerStream:
     """One worker's connection. The caller awaits `hello` for the first message, and `handle` for each later one.
 
     The caller also writes the messages of `send_queue` to the worker, and calls `written` after each. A None in the
-    queue ends the stream. All fields belong to the event loop, except `_pace`.
+    queue ends the stream. All fields belong to the event loop, except `_pace` and `_has_backlog`.
 
     Invariant: `_idle` is set while `_in_flight` is 0, and `_may_read` while it is below MAX_IN_FLIGHT.
     """
@@ -157,6 +158,8 @@ class WorkerStream:
         # Limits the payload bytes in flight to the worker; used on the core thread. None for a worker that sends no
         # *receipts*, the messages that confirm the arrival of a lease.
         self._pace: LeasePace | None = None
+        # Whether the latest lease left a backlog, so that reports are merged. The core thread sets it.
+        self._has_backlog = False
         self._now_s = asyncio.get_running_loop().time
         self._failure_log = FailureLog()
         self.worker = ""
@@ -366,7 +369,17 @@ class WorkerStream:
     def _submit(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
         if self._grant is not None:
             command.session = self.session
-        self._core.submit_nowait(command, ops, self._track_in_flight(on_result), SUBMIT_TIMEOUT_S)
+        on_result, operation = self._track_in_flight(on_result), command.WhichOneof("op")
+        if self._has_backlog and operation in ("ack", "fail"):
+            self._hub.reports.add(Report(self.session, command, ops, on_result, self._propose))
+            return
+        # Notes may overtake waiting reports, since an attempt's notes precede its own report.
+        if operation != "keep_notes":
+            self._hub.reports.flush_for(self.session)
+        self._propose(command, ops, on_result)
+
+    def _propose(self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None]) -> None:
+        self._core.submit_nowait(command, ops, on_result, SUBMIT_TIMEOUT_S)
 
     def _credit(self, total: int) -> None:
         if self.send_queue.qsize() > MAX_UNREAD:
@@ -498,6 +511,7 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
+        self._has_backlog = self._core.level >= levels.LEVEL_4 and self._core.lease_loop.has_backlog(self._id)
         wants_receipt = self._pace is not None and self._pace.sent(leased, self._now_s())
         self._update_payload_limit()
         self._core.call_on_loop(lambda: self._send_lease(leased, wants_receipt))

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
-from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
+from raftsched.dispatch import fire_ahead, fire_loop, lease_loop, sweep_loop
 from raftsched.state.rules.firing import fire_order
 from raftsched.state.scheduler import lanes, mixed_lanes, ready
 
@@ -28,6 +28,8 @@ _SMALL = (
     (fire_loop, "FIRE_LIMIT", 3),
     (fire_loop, "READY_ENOUGH", 8),
     (fire_loop, "BEHIND_MS", 20),
+    (fire_loop, "BACKLOG_FROM", 4),
+    (lease_loop, "BACKLOG_FROM", 0),
 )
 
 

@@ -1,6 +1,15 @@
 """When the fire loop proposes Fire."""
 
-from raftsched.dispatch.fire_loop import CLOCK_BEHIND_WAIT_S, READY_ENOUGH, READY_ENOUGH_SHARED, FireLoop
+import pytest
+
+from raftsched.dispatch.fire_loop import (
+    BACKLOG_WAIT_S,
+    CLOCK_BEHIND_WAIT_S,
+    READY_ENOUGH,
+    READY_ENOUGH_SHARED,
+    FireLoop,
+)
+from raftsched.dispatch.lease_loop import BACKLOG_FROM
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
 from raftsched.state.results import Fired, Rejected
@@ -49,6 +58,17 @@ def test_one_fire_is_in_flight_at_a_time() -> None:
     submitted.resolve(Fired(count=2_000, more=True))
     loop.step()
     assert len(submitted.commands) == 2
+
+
+@pytest.mark.parametrize(
+    ("served", "more", "waits"), [(["busy"], False, True), (["busy"], True, False), (["busy", "idle"], False, False)]
+)
+def test_a_trickle_fires_in_batches_only_while_no_worker_needs_it(served: list[str], more: bool, waits: bool) -> None:
+    loop, submitted, _ = make(Views(due_ms=0, ready_by_queue={"busy": BACKLOG_FROM}), *served)
+    loop.step()
+    submitted.resolve(Fired(count=1, more=more))
+    assert loop.step() == (pytest.approx(BACKLOG_WAIT_S) if waits else None)
+    assert len(submitted.commands) == (1 if waits else 2)
 
 
 def test_a_lost_fire_does_not_stop_the_loop() -> None:
