@@ -12,7 +12,7 @@ from typing import Any
 
 from bench.midnight.load import TENANT_LIMITS, Load
 from bench.midnight.stores import DUE_MS, filled_store_of
-from bench.support.drain import QUIET_BEFORE_DUE_S, SAMPLE_EVERY_S, completed, costs, node_pids
+from bench.support.drain import QUIET_BEFORE_DUE_S, completed, costs, node_pids
 from bench.support.fill import copy_store_to_nodes, flush_and_reload
 from bench.support.measure import percentiles_ms, take_snapshot
 from bench.support.memory import PeakWatch
@@ -28,6 +28,8 @@ from tests.waiting import until
 SLOWEST_CREATES_PER_S = 10_000
 # A run must finish before the remaining jobs come due, which begins 25 minutes after the due time.
 _TIMEOUT_S = 1_200
+# A status costs a node with a backlog several milliseconds. The exact end comes from the workers' logs.
+_STATUS_EVERY_S = 1.0
 _WORKFLOWS_AT_ONCE = 16
 
 
@@ -85,7 +87,7 @@ def drain(cluster: Cluster, load: Load, due_ms: int, ahead_ms: int = 0) -> dict[
     until(lambda: now_ms() >= quiet_from_ms, "the jobs are almost due", left_s + 10)
     before, jobs_bytes = take_snapshot(cluster), stored_bytes(cluster)
     with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
-        until(lambda: is_over(cluster, load, due_ms), "all jobs have run", _TIMEOUT_S, every_s=SAMPLE_EVERY_S)
+        until(lambda: is_over(cluster, load, due_ms), "all jobs have run", _TIMEOUT_S, every_s=_STATUS_EVERY_S)
     for address in cluster.addresses.values():
         # A linearizable read makes the node commit its store, so that the last writes are counted too.
         with client_of(cluster, [address]) as client:

@@ -130,7 +130,7 @@ def main() -> None:
     parser.add_argument("--registries", type=Path, help="directory that caches the filled stores for later runs")
     parser.add_argument("--profile", action="store_true", help="print a cProfile report")
     parser.add_argument("--pages", action="store_true", help="count the written pages of each table")
-    parser.add_argument("--commit-every", type=int, default=40_000, help="executions per store commit (40,000)")
+    parser.add_argument("--commit-every", type=int, default=16_000, help="executions per store commit (16,000)")
     arguments = parser.parse_args()
     for load in loads_of(arguments):
         with tempfile.TemporaryDirectory(prefix="raftsched-midnight-") as scratch:
