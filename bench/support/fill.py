@@ -27,6 +27,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules.due_index import due as due_index
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store
+from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2, workflow_pb2
 
 NODE = 1
@@ -176,9 +177,9 @@ def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
         due_index.put_jobs(context, job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
         for at in range(0, len(job_keys), BATCH):
             some = job_keys[at : at + BATCH]
-            job_rows = context.writer.get_all(store.tables.jobs, some)
-            context.writer.put_many(
-                store.tables.jobs, some, [rows.changed_job(job_row, scheduled_for_ms=due_ms) for job_row in job_rows]
+            job_rows = job_table.get_all(context.writer, some)
+            job_table.put_heads(
+                context.writer, some, [rows.changed_job(job_row, scheduled_for_ms=due_ms) for job_row in job_rows]
             )
             store.commit()
 

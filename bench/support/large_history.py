@@ -17,6 +17,7 @@ from raftsched.state.results import Leased, SessionOpened
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns as execution_columns
 from raftsched.store.earlier.columns import Segment
+from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
 NAMED_EVERY = 100
@@ -111,10 +112,8 @@ class History(Registry):
 
     def _link(self, job: int, count: int, execution: int) -> None:
         writer, job_keys = self.context.writer, id_columns.pack_id_range(job, count)
-        pairs = zip(
-            writer.get_all(writer.tables.jobs, job_keys), id_columns.pack_id_range(execution, count), strict=True
-        )
-        writer.put_many(writer.tables.jobs, job_keys, [rows.changed_job(row, last_execution=key) for row, key in pairs])
+        pairs = zip(job_table.get_all(writer, job_keys), id_columns.pack_id_range(execution, count), strict=True)
+        job_table.put_heads(writer, job_keys, [rows.changed_job(row, last_execution=key) for row, key in pairs])
 
 
 def _column(first: int, count: int) -> bytes:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 from tests.sim.checks.due_times import DueTimes
 from tests.sim.world.timeline import Violation
@@ -70,8 +71,8 @@ def test_a_run_that_was_due_before_a_jitter_change_is_not_too_early(node: Node) 
     early = next((offset_ms, row) for offset_ms, row in fired(node, is_around=True) if offset_ms < -1)
     (exact,) = node.create(1, due_ms=SCHEDULED_MS)
     context, (offset_ms, row) = node.machine._context, early
-    old = context.writer.get(context.tables.jobs, keys.pack_id(row.job))
-    new = context.writer.get(context.tables.jobs, keys.pack_id(exact))
+    old = job_table.get(context.writer, keys.pack_id(row.job))
+    new = job_table.get(context.writer, keys.pack_id(exact))
     changed = replace(row, profile=node.job(exact).profile)
     for changed_ms, earliest_ms in (
         (SCHEDULED_MS + offset_ms, SCHEDULED_MS + offset_ms),
@@ -88,7 +89,7 @@ def test_a_schedule_change_ends_the_jitter_delay_of_past_ticks_only(
 ) -> None:
     offset_ms, row = max(fired(node, is_around=False), key=lambda found: found[0])
     context = node.machine._context
-    old = context.writer.get(context.tables.jobs, keys.pack_id(row.job)) or b""
+    old = job_table.get(context.writer, keys.pack_id(row.job)) or b""
     new = old[: rows.JOB_SCHEDULE.start] + keys.pack_small_id(7) + old[rows.JOB_SCHEDULE.stop :]
     for changed_ms, earliest_ms in ((SCHEDULED_MS, SCHEDULED_MS), (SCHEDULED_MS - 1, SCHEDULED_MS + offset_ms)):
         times = DueTimes()

@@ -45,6 +45,7 @@ from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import CORRUPTION_ERRORS, Store, View
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -414,7 +415,7 @@ class Machine:
 
     def count_jobs(self) -> int:
         """Returns the number of stored jobs. In contrast, `counters.jobs` counts all jobs ever created."""
-        return self._context.writer.entries(self._context.tables.jobs)
+        return job_table.count(self._context.writer)
 
     def find_calendar(self, namespace: str, name: str) -> bytes | None:
         """Returns the stored row of a calendar, or None."""

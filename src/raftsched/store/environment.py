@@ -128,6 +128,7 @@ class Tables:
     block_references: lmdb._Database
     execution_pointers: lmdb._Database
     pointer_log: lmdb._Database
+    job_heads: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -132,6 +132,10 @@ class Writer:
         self._store.write.put(key, value, db=table)
         self.written_rows += 1
 
+    def put_many_noted(self, table: lmdb._Database, keys: Sequence[bytes], values: Iterable[memoryview]) -> None:
+        self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))
+        self.written_rows += len(keys)
+
     def put_each(self, table: lmdb._Database, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Like calling `put` for each row, with the same digest, in a third of the time."""
         self._store.write.cursor(table).putmulti(zip(keys, values, strict=True))

@@ -11,6 +11,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2
 from tests.sim.world.node import SimNode
@@ -51,7 +52,7 @@ class AlertRules:
 
 def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     view = machine.view()
-    for job_key, job_row in view.cursor(view.tables.jobs):
+    for job_key, job_row in job_table.scan(view):
         has_no_alert = not rule.filled_ms and keys.unpack_id(job_key) not in rule.open
         watches_runs = rule.message.kind != alert_pb2.ALERT_KIND_RUNS_TOO_LONG
         if has_no_alert and watches_runs and _has_missed_its_run(machine, job_key, until_ms):
@@ -74,13 +75,13 @@ def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
 def _has_missed_its_run(machine: Machine, job_key: bytes, until_ms: int) -> bool:
     """Whether a one-off job never ran because its upstreams failed, all of which were due by `until_ms`."""
     view = machine.view()
-    job = rows.JobRow.unpack(view.get(view.tables.jobs, job_key) or b"")
+    job = rows.JobRow.unpack(job_table.get(view, job_key) or b"")
     if job.state != rows.JOB_UPSTREAM_FAILED or job.last_execution or job.created_ms > until_ms:
         return False
     wait = Wait.unpack(view.get(view.tables.waits, job_key) or b"")
     if wait.recurring or machine.profile(job.profile).namespace != "default":
         return False
-    upstreams = view.get_many(view.tables.jobs, id_columns.split_ids(wait.upstreams))
+    upstreams = job_table.get_many(view, id_columns.split_ids(wait.upstreams))
     return all(
         view.get(view.tables.waits, key) is None and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= until_ms
         for key, job_row in upstreams

@@ -8,6 +8,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 from tests.sim.world.timeline import Violation
 
@@ -41,13 +42,12 @@ class Archive:
             for number, value in context.executions.get_many(numbers):
                 self._execution(context, keys.unpack_id(number), rows.ExecutionRow.unpack(value))
             return
-        found = dict(writer.get_many(table, numbers))  # type: ignore[arg-type]
         if table is tables.jobs:
-            for number, value in found.items():
+            for number, value in job_table.get_many(writer, numbers):
                 payload = writer.get(tables.payloads, number) or b""
                 self._job(keys.unpack_id(number), rows.JobRow.unpack(value), payload.decode())
         elif table is tables.skipped:
-            for key, value in found.items():
+            for key, value in writer.get_many(tables.skipped, numbers):
                 self._skipped(context, *keys.unpack_pair(key), rows.SkippedRow.unpack(value))
 
     def deleted(self, executions: Mapping[bytes, bytes]) -> None:
@@ -93,7 +93,7 @@ class Archive:
         self.jobs[number], self.payloads[number] = row, payload
 
     def _skipped(self, context: ApplyContext, job: int, first_ms: int, row: rows.SkippedRow) -> None:
-        if context.writer.get(context.tables.jobs, keys.pack_id(job)) is not None:
+        if job_table.get(context.writer, keys.pack_id(job)) is not None:
             age_ms, most = self._retention_of(context, job)
             is_old = bool(age_ms) and row.last_scheduled_for_ms + age_ms <= context.now_ms
             if not is_old and not self._reaches_past(context, job, most, row.last_scheduled_for_ms):
@@ -108,7 +108,7 @@ class Archive:
 
     def _retention_of(self, context: ApplyContext, job: int) -> tuple[int, int]:
         """Returns the job's retention: the maximum age in milliseconds, and the number of executions to keep."""
-        value = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        value = job_table.get(context.writer, keys.pack_id(job))
         if value is None:
             return self.settings.age_ms, self.settings.executions
         message = context.catalog.profile(value[rows.JOB_PROFILE]).message

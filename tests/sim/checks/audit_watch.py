@@ -8,6 +8,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.store import keys
+from raftsched.store.jobs import job_table
 from tests.sim.world.timeline import Violation
 
 CALLER = "simulated client"
@@ -23,7 +24,7 @@ class AuditWatch:
     def applying(self, context: ApplyContext, command: command_pb2.Command) -> Iterator[None]:
         name = command.WhichOneof("op") or ""
         job = getattr(command, name).job if name.endswith("_job") else 0
-        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        job_row = job_table.get(context.writer, keys.pack_id(job))
         newest, records = context.state.jobs, _count(context)
         yield
         added, proposal = _count(context) - records, (command.origin, command.request)
@@ -34,7 +35,7 @@ class AuditWatch:
         if added:
             self._recorded.add(proposal)
         changed = [newest + 1, context.state.jobs] if context.state.jobs > newest else []
-        if context.writer.get(context.tables.jobs, keys.pack_id(job)) != job_row:
+        if job_table.get(context.writer, keys.pack_id(job)) != job_row:
             changed.append(job)
         for one in changed:
             found = list_records(context.writer.view(), RecordFilter(job=one), limit=1).records

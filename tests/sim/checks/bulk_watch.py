@@ -15,6 +15,7 @@ from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import bulk_pb2
 from tests.sim.world.timeline import Violation
 
@@ -92,7 +93,7 @@ def _action(context: ApplyContext, number: int) -> bulk_pb2.BulkAction:
 def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes | None:
     if action.kind in ON_EXECUTIONS:
         return context.executions.get(keys.pack_id(item))
-    return context.writer.get(context.tables.jobs, keys.pack_id(item))
+    return job_table.get(context.writer, keys.pack_id(item))
 
 
 def _fails_filter(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:

@@ -10,6 +10,7 @@ from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.checks.ledger import JobRecord, Ledger
@@ -85,7 +86,7 @@ class DueTimes:
         return min([scheduled_ms, *(self._upstream_due_ms(context, one, scheduled_ms) for one in upstreams)])
 
     def _upstream_due_ms(self, context: ApplyContext, key: bytes, scheduled_ms: int) -> int:
-        value = context.writer.get(context.tables.jobs, key)
+        value = job_table.get(context.writer, key)
         if value is None:
             return self._due_by_jitter_ms(keys.unpack_id(key), scheduled_ms)
         return self._due_ms(context, keys.unpack_id(key), keys.unpack_small_id(value[rows.JOB_PROFILE]), scheduled_ms)

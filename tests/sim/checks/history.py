@@ -6,6 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.backfill_rows import backfill_key
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys, meta_rows
@@ -81,7 +82,7 @@ class History:
         if kind == "cancel_execution":
             return (context.executions.get(keys.pack_id(asked.execution)),)
         number = keys.pack_id(asked.job)
-        return get(tables.jobs, number), get(tables.payloads, number)
+        return job_table.get(context.writer, number), get(tables.payloads, number)
 
     def updated(self, context: ApplyContext, whole: command_pb2.Command, before: Rows) -> None:
         """Records an UpdateJob command after it was applied or refused."""

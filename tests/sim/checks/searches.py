@@ -14,6 +14,7 @@ from raftsched.state.rules.due_index import due
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.world.timeline import Violation
 from tests.unit.state.support.searches import all_pages, change_ms, check_index
@@ -78,7 +79,7 @@ def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, byt
         "handler": (settings(model).handler, lambda one, _: settings(one).handler == settings(model).handler),
         "failure_group": (group(model), lambda one, _: not group(model) or group(one) == group(model)),
     }
-    if view.get(view.tables.jobs, keys.pack_id(like.job)):
+    if job_table.get(view, keys.pack_id(like.job)):
         conditions["job_id"] = (like.job, lambda _, row: row.job == like.job)
     chosen = dict(rng.sample(list(conditions.items()), rng.randint(1, 3)))
     wanted = execution_pb2.ExecutionFilter(**{name: value for name, (value, _) in chosen.items()})
@@ -111,7 +112,7 @@ def _check_jobs(view: View, rng: random.Random) -> None:
     wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))
     right = [
         keys.unpack_id(key)
-        for key, row in view.cursor(view.tables.jobs)
+        for key, row in job_table.scan(view)
         if wanted.name_contains in rows.JobRow.unpack(row).name.upper()
     ]
     limit = rng.randint(1 + len(right) // 10, 1 + len(right))

@@ -16,7 +16,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.v1 import apply_pb2, bulk_pb2
@@ -39,7 +39,7 @@ class Kind:
 
 
 def _job_profiles(view: View, jobs: Iterable[int]) -> list[Profile]:
-    found = view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
+    found = job_table.get_many(view, [keys.pack_id(job) for job in jobs])
     return [get_profile(view, profile) for profile in {job_row[rows.JOB_PROFILE] for _, job_row in found}]
 
 

@@ -21,7 +21,7 @@ from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.state.rules.executions.unfinished import is_unstarted
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View, level_of
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
@@ -101,7 +101,7 @@ class PlanContext:
         if jobs and namespace not in self._dead_letters:
             self._dead_letters[namespace] = dead_letters_by_job(self.view, namespace, _DEAD_LETTERS_MAX)
         counts = {keys.pack_id(job): count for job in jobs if (count := self._dead_letters[namespace][job])}
-        found = self.view.get_many(self.view.tables.jobs, counts)
+        found = job_table.get_many(self.view, counts)
         return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
     def affected_downstreams(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:

@@ -13,7 +13,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -101,4 +101,4 @@ def _upstream(namespace: str, name: str, ctx: PlanContext) -> Upstream | None:
 
 
 def _exists(ctx: PlanContext, job: int) -> bool:
-    return ctx.view.get(ctx.view.tables.jobs, keys.pack_id(job)) is not None
+    return job_table.get(ctx.view, keys.pack_id(job)) is not None

@@ -20,7 +20,7 @@ from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job, g
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.queries.workflows import NodeRecord, list_nodes
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
 
@@ -79,7 +79,7 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -
     That workflow must have no name yet, like one that CreateWorkflow has created.
     """
     size = workflow_size(ctx.view, wanted.adopt_id)
-    jobs = ctx.view.get_many(ctx.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
+    jobs = job_table.get_many(ctx.view, id_columns.pack_id_range(wanted.adopt_id, size or 0))
     profiles = {job_row[rows.JOB_PROFILE] for _, job_row in jobs}
     if size is None or {get_profile(ctx.view, profile).namespace for profile in profiles} != {wanted.namespace}:
         message = f"There is no workflow {wanted.adopt_id} whose jobs are all in the namespace {wanted.namespace}."

@@ -24,6 +24,7 @@ from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store, View
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.calendar_rows import unpack_calendar
 from raftsched.v1 import access_pb2, alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
@@ -152,7 +153,7 @@ def _payload_sizes(change: command_pb2.Ensure, view: View) -> dict[str, tuple[in
     updated = {one.job: one.settings.jobs[0] for one in change.updates if one.changes_payload}
     created = dict(zip(change.create.nodes or [""], change.create.jobs, strict=False))
     sizes = {}
-    for job_key, job_row in view.get_many(view.tables.jobs, id_columns.pack_id_range(first, change.declaration.count)):
+    for job_key, job_row in job_table.get_many(view, id_columns.pack_id_range(first, change.declaration.count)):
         job = keys.unpack_id(job_key)
         step = (view.get(view.tables.workflows, keys.workflow_node(first, job - first)) or b"").decode()
         if (new := updated.get(job, created.get(step))) is not None:

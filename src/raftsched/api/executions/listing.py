@@ -24,6 +24,7 @@ from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2
 
@@ -177,7 +178,7 @@ def _add_step(view: View, group: execution_pb2.FailureGroup, execution_row: byte
 
 
 def _last_execution(view: View, job: int) -> int:
-    job_row = view.get(view.tables.jobs, keys.pack_id(job))
+    job_row = job_table.get(view, keys.pack_id(job))
     if job_row is None:
         raise JobNotFound(field="job_id", job_id=str(job))
     return rows.number_at(job_row, rows.JOB_LAST_EXECUTION)

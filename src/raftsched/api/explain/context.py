@@ -18,7 +18,7 @@ from raftsched.state.queries.executions import get_execution
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
@@ -64,7 +64,7 @@ class ExplainContext:
 
     def job(self, job: int) -> str:
         """Formats a job, as in "job 12 (nightly)"."""
-        job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
+        job_row = job_table.get(self.view, keys.pack_id(job))
         name = rows.JobRow.unpack(job_row).name if job_row is not None else "removed"
         if not name and (step := step_name(self.view, job)):
             name = step.title
@@ -72,7 +72,7 @@ class ExplainContext:
 
     def job_state(self, job: int) -> int | None:
         """Returns the job's stored state, or None if the job has been removed."""
-        job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
+        job_row = job_table.get(self.view, keys.pack_id(job))
         return job_row[rows.JOB_STATE] if job_row is not None else None
 
     def remedy_if_live(self, job: int, remedy: str) -> str:

@@ -21,6 +21,7 @@ from raftsched.state.queries.jobs import get_profile, jitter_of
 from raftsched.state.rules.occurrences.calendars import calendar_finder
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 
 MINUTE_MS = 60_000
 # No further shard is read after this many rows. One row can hold many jobs with consecutive ids and the same due time,
@@ -142,7 +143,7 @@ class _Count:
         """Returns the _Series of the recurring job at position `place` among all recurring jobs that were read."""
         view, at = self._view, bisect_right(self._places, place) - 1
         job = keys.unpack_id(self._recurring[at][keys.DUE_JOB]) + place - self._places[at]
-        job_row = view.get(view.tables.jobs, keys.pack_id(job))
+        job_row = job_table.get(view, keys.pack_id(job))
         assert job_row is not None, "the due index names a missing job"
         profile = get_profile(view, job_row[rows.JOB_PROFILE])
         self.work += _JOB_WORK

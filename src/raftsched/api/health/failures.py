@@ -14,6 +14,7 @@ from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1.cluster_pb2 import HealthProblem
 
@@ -96,7 +97,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
 
 
 def _job(view: View, job: int, handler: str) -> str:
-    name = rows.job_name(view.get(view.tables.jobs, keys.pack_id(job)) or b"")
+    name = rows.job_name(job_table.get(view, keys.pack_id(job)) or b"")
     return f"The job {name}" if name else f"Job {job} ({handler})"
 
 

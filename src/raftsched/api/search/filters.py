@@ -17,6 +17,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import interned_id, jobs_of_name
 from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JobFilter, JobState
 
@@ -73,7 +74,7 @@ def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionF
         job = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name")
         if jobs_of_name(view, wanted.namespace, wanted.job_name) == {job}:
             resolved.job_id, resolved.job_name = job, ""
-    elif wanted.job_id and view.get(view.tables.jobs, keys.pack_id(wanted.job_id)) is None:
+    elif wanted.job_id and job_table.get(view, keys.pack_id(wanted.job_id)) is None:
         raise JobNotFound(field="filter.job_id", job_id=str(wanted.job_id))
     return resolved
 

@@ -20,6 +20,7 @@ from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.queries.feed import rows_after
 from raftsched.state.queries.overdue import OverdueSearch, Since
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
@@ -133,15 +134,13 @@ class JobWatch:
             yield from job_keys
 
     def _jobs_after(self, job_key: bytes) -> list[bytes]:
-        view = self._machine.view()
-        cursor = view.cursor(view.tables.jobs)
-        return list(islice(cursor.iternext(values=False), STEP_WORK)) if cursor.set_range(job_key + b"\0") else []
+        return [key for key, _ in islice(job_table.scan_beyond(self._machine.view(), job_key), STEP_WORK)]
 
     def _check_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
         """Checks jobs from `job_keys`. Returns whether the work budget ran out first."""
         view, work = self._machine.view(), 0
         for job_key in job_keys:
-            job_row = view.get(view.tables.jobs, job_key)
+            job_row = job_table.get(view, job_key)
             if job_row and (rules := self._rules_of(job_key, job_row)):
                 search = OverdueSearch(view, self._machine.catalog, job_key, job_row)
                 self._check_job(job_key, rules, search, now_ms, report)

@@ -13,6 +13,7 @@ from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import AlertIndex, Rule, rules_of_job
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.v1.alert_pb2 import Alert
 
 DEAD_LETTERS_PER_CHECK = 200
@@ -77,7 +78,7 @@ class SummaryWatch:
         machine, view = self._machine, self._machine.view()
         dead_letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
         job_key = keys.pack_id(dead_letter.job)
-        job_row = view.get(view.tables.jobs, job_key)
+        job_row = job_table.get(view, job_key)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or dead_letter.job in rule.open:
             return False
         groups = machine.alerts.groups([rule.message.kind], machine.catalog.profile(job_row[rows.JOB_PROFILE]).source)

@@ -16,6 +16,7 @@ from raftsched.state.memory.alerts import Rule, rules_of_job
 from raftsched.state.results import Done
 from raftsched.state.rules.alerts import channel_health, lifecycle
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import AlertDelivery, AlertRule
@@ -40,7 +41,7 @@ def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) ->
     for name in message.channels:
         _require_channel(context, name, "rule.channels")
     if message.job_id:
-        job_row = context.writer.get(context.tables.jobs, keys.pack_id(message.job_id))
+        job_row = job_table.get(context.writer, keys.pack_id(message.job_id))
         if not job_row or context.catalog.profile(job_row[rows.JOB_PROFILE]).source.namespace != message.namespace:
             raise JobNotFound(f"The namespace {message.namespace} has no job {message.job_id}.", field="rule.job_id")
     if before is not None and _without_channels(before.message) == _without_channels(message):
@@ -155,7 +156,7 @@ def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> D
 
 def _watched_job(context: ApplyContext, rule: Rule, job: int) -> bytes | None:
     """Returns the job's row; None if the job was cancelled, deleted or stopped matching the rule since the report."""
-    job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+    job_row = job_table.get(context.writer, keys.pack_id(job))
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     groups = context.alerts.groups([rule.message.kind], context.catalog.profile(job_row[rows.JOB_PROFILE]).source)

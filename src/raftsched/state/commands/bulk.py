@@ -34,7 +34,7 @@ from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.pausing import pause_job
 from raftsched.store import keys, rows
-from raftsched.store.jobs import bulk_rows
+from raftsched.store.jobs import bulk_rows, job_table
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.v1 import bulk_pb2, execution_pb2
 
@@ -168,7 +168,7 @@ def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_e
     then may have been fired by a Fire command since, so the result also includes their executions.
     """
     fired_before = context.state.executions
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None:
         return []
     for _ in range(_OVERDUE_AT_ONCE):
@@ -178,7 +178,7 @@ def _fire_overdue(context: ApplyContext, job_key: bytes, due_ms: int, *, after_e
             break
         due_entry.remove(context, job_key, job_row)
         fire_singly.fire_job(context, job_key)
-        (job_row,) = context.writer.get_all(context.tables.jobs, [job_key])
+        (job_row,) = job_table.get_all(context.writer, [job_key])
     found, execution = [], rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
     for _ in range(2 * _OVERDUE_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution)) if execution > after_execution else None

@@ -12,6 +12,7 @@ from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.stopping import cancellation
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -24,7 +25,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         check_column(block.executions, "dropped")
         dropped.update((execution_key, block.token) for execution_key in id_columns.split_ids(block.executions))
     job_key = keys.pack_id(command.job)
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None:
         raise JobNotFound(job=str(command.job))
     named = {job_key: job_row} | (

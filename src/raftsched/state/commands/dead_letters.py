@@ -16,6 +16,7 @@ from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import event_pb2, execution_pb2
 
 _MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
@@ -29,9 +30,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     asked = _requested_keys(command.executions)
     found = dict(context.executions.get_many(asked))
     job_rows = dict(
-        context.writer.get_many(
-            context.tables.jobs, [execution_row[rows.EXECUTION_JOB] for execution_row in found.values()]
-        )
+        job_table.get_many(context.writer, [execution_row[rows.EXECUTION_JOB] for execution_row in found.values()])
     )
     for position, execution_key in enumerate(asked):
         _check(position, execution_key, found, job_rows)

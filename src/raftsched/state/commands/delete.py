@@ -21,6 +21,7 @@ from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel_when_leased, find_cancellable
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import beyond_gap
+from raftsched.store.jobs import job_table
 from raftsched.v1 import worker_pb2
 
 # The most executions, and the most ranges of skipped ticks, that one step removes for one job.
@@ -37,7 +38,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
     Raises JobNotFound, or JobStateForbids if an execution is leased or running.
     """
     job_key = keys.pack_id(command.job)
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None:
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
@@ -57,7 +58,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
             )
     if find_cancellable(context, job_key, job_row) is not None:
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
-        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+        job_row = job_table.get_all(context.writer, [job_key])[0]
     for one in predecessor_jobs:
         cancel_unstarted(context, one)
     remove_job(context, job_key, job_row)

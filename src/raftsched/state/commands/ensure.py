@@ -25,7 +25,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import guard, has_operation_in_progress, workflow_size
 from raftsched.v1 import apply_pb2
 
@@ -196,7 +196,7 @@ def apply_suppress_jobs(context: ApplyContext, command: command_pb2.SuppressJobs
     """
     if len(command.jobs) > HOLD_MAX_JOBS:
         raise InvalidField(f"has more than {HOLD_MAX_JOBS} jobs", field="jobs")
-    for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
+    for job_key, _ in job_table.get_many(context.writer, [keys.pack_id(job) for job in command.jobs]):
         if not retirement_flags.flag_of(context.writer, job_key):
             retired.set_flag(context, job_key, retirement_flags.SUPPRESSED + keys.pack_id(context.state.jobs))
     return Done()

@@ -34,6 +34,7 @@ from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.groups import as_batch
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
@@ -163,7 +164,7 @@ def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Pr
     Returns the jobs, their profiles, and whether any of them has run before. The list of profiles has one item per job,
     or a single item if all jobs have the same profile and schedule.
     """
-    job_rows = context.writer.get_consecutive(context.tables.jobs, taken.jobs, taken.counts)
+    job_rows = job_table.get_all(context.writer, taken.jobs)
     # A job's row begins with its state and the id of its newest execution, followed by fields up to its profile and
     # schedule. All rows share a prefix exactly if the smallest and the largest row do, so these two suffice for the
     # checks below.
@@ -398,7 +399,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         context.state.executions = batch.next_execution - 1
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
-        writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
+        job_table.put_heads(writer, batch.job_keys, batch.job_values)
         track_new_executions(context, batch)
     due_jobs, due_ms = batch.due_jobs, batch.due_ms
     if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):

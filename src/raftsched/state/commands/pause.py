@@ -23,7 +23,7 @@ from raftsched.state.rules.occurrences import catch_up, overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import predecessors
+from raftsched.store.jobs import job_table, predecessors
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
@@ -49,7 +49,7 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
 
 
 def _predecessor_steps(context: ApplyContext, job: int) -> list[tuple[bytes, bytes]]:
-    return context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, predecessors.of_step(context.writer, job))])
+    return job_table.get_many(context.writer, [*map(keys.pack_id, predecessors.of_step(context.writer, job))])
 
 
 def _release_replaced(context: ApplyContext, job_key: bytes) -> None:
@@ -83,11 +83,11 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
     _record_resumption(context, job_key, job_row)
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None:
-        context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
+        job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))
         schedules.request_stamping(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
-        context.writer.put(context.tables.jobs, job_key, job_row)
+        job_table.put(context.writer, job_key, job_row)
         due_entry.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
     # Occurrences in the overlap queue could not start during the pause, so the first may be able to start now.
@@ -97,7 +97,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
 
 def _resume_dependent(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Resumes a dependent job. If its dependency rule is already met, it starts in this entry or soon after."""
-    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
+    job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
     overlap.start_next_queued(context, job_key)
@@ -132,7 +132,7 @@ def _count_failure(context: ApplyContext, job_key: bytes, status: ExecutionState
     if status == ExecutionState.SUCCEEDED:
         context.writer.delete(context.tables.extras, counted)
         return
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None:
         # The job was deleted while this execution, far back in its history, was still running.
         return

@@ -20,6 +20,7 @@ from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.due_index import due, due_entry
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 
 
@@ -76,8 +77,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     place = writer.get(tables.meta, meta_keys.META_RESTAMPING)
     if place is None or not limit:
         return
-    cursor = writer.cursor(tables.jobs)
-    found = list(islice(cursor.iternext(), limit + 1)) if cursor.set_range(place) else []
+    found = list(islice(job_table.scan(writer, place), limit + 1))
     following = found.pop()[0] if len(found) > limit else None
     changed = _change_cutoffs(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
     if following is None and _forget_changes(context, limit):
@@ -146,7 +146,7 @@ def _restamp(
         moves.waited.append((job_key, job_row))
     if next_ms is not None:
         job_row = rows.changed_job(job_row, scheduled_for_ms=next_ms)
-        context.writer.put(context.tables.jobs, job_key, job_row)
+        job_table.put(context.writer, job_key, job_row)
         if is_paused:
             _renumber(context, timetable, job_key, next_ms)
         else:
@@ -157,7 +157,7 @@ def _restamp(
     job_row = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_AWAITING_TICKS, scheduled_for_ms=processed_ms
     )
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 

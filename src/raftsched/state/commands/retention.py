@@ -33,6 +33,7 @@ from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
 from raftsched.store.meta import meta_keys
 
@@ -224,8 +225,8 @@ def _remove_expired_executions(
         execution_keys.append(execution_key)
         execution_rows.append(execution_row)
     jobs = dict(
-        context.writer.get_many(
-            context.tables.jobs, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
+        job_table.get_many(
+            context.writer, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
         )
     )
     stored_cutoff = CutoffFinder(context, 2 * limit)
@@ -402,7 +403,7 @@ def _skips_since_ms(context: ApplyContext, defaults: _Defaults, job_key: bytes) 
     job's retention age or, if that is later, the scheduled time of the oldest of the N executions that the job keeps.
     From level 3 on, a recurring job with downstreams keeps its ranges for at least UPSTREAM_SKIPS_KEPT_MS.
     """
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None:
         return None
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
@@ -453,7 +454,7 @@ def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: 
         _, time_ms, number, _ = keys.unpack_deadline(key)
         cancelled_ms[keys.pack_id(number)] = time_ms
     gone = {}
-    for job_key, job_row in context.writer.get_many(context.tables.jobs, cancelled_ms):
+    for job_key, job_row in job_table.get_many(context.writer, cancelled_ms):
         own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or defaults.age_ms
         if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
             gone[job_key] = job_row

@@ -20,6 +20,7 @@ from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.occurrences import catch_up, completion
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 
 # The most jobs that ExtendTicks itself stamps. Tick, the leader's timer command, stamps the rest later.
@@ -100,7 +101,7 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
 def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[bytes]) -> None:
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
-    found = writer.get_all(tables.jobs, [key[keys.AWAITING_TICKS_JOB] for key in awaiting_keys])
+    found = job_table.get_all(writer, [key[keys.AWAITING_TICKS_JOB] for key in awaiting_keys])
     job_keys, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
     for tick, jobs in grouped(
@@ -127,7 +128,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             gone.append(key)
     if gone:
         writer.delete_many(tables.awaiting_ticks, gone)
-        writer.put_many(tables.jobs, job_keys, job_values)
+        job_table.put_heads(writer, job_keys, job_values)
         due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
 
 

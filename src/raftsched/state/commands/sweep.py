@@ -22,6 +22,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.scheduler.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.meta.sweep_rows import PROFILE, SCHEDULE, SweepRow
@@ -139,6 +140,8 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
 def _scan(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
         return context.executions.scan(first)
+    if table is context.tables.jobs:
+        return job_table.scan(context.writer, first)
     cursor = context.writer.cursor(table)
     return cursor.iternext() if cursor.set_range(first) else iter(())
 

@@ -27,6 +27,7 @@ from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
@@ -69,7 +70,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         job_row = _change_payload(context, job_key, job_row, new.payload)
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_name_and_labels(context, command, job_key, job_row, profile)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     current_handler.reroute_stranded(context, job_key, job_row)
     if changes_schedule:
@@ -101,7 +102,7 @@ def _pause_again(context: ApplyContext, job_key: bytes) -> None:
 
     If that schedule has no tick, the job is COMPLETED again, and only its overlap queue and backfill can be paused.
     """
-    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [job_key])[0]
     if pausing.is_pausable(context, job_row):
         pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key)))
     else:
@@ -132,7 +133,7 @@ def check_payloads_kept(job: int, count: int) -> None:
 
 def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, processed_ms: int) -> None:
     """Moves a new recurring job past the ticks that the job it replaces has already run or skipped."""
-    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [job_key])[0]
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if tick_ms <= processed_ms:
         settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
@@ -158,7 +159,7 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
         due_entry.remove(context, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.put(context, job_key, job_row)
     return JobChanged(command.job)
@@ -277,7 +278,7 @@ def _change_profile(
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
     if moves:
         due_entry.remove(context, job_key, job_row)
-    context.writer.put(context.tables.jobs, job_key, changed)
+    job_table.put(context.writer, job_key, changed)
     if moves:
         due_entry.put(context, job_key, changed)
     if (
@@ -356,7 +357,7 @@ def _change_schedule(
     changed = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )
-    context.writer.put(context.tables.jobs, job_key, changed)
+    job_table.put(context.writer, job_key, changed)
     if state == rows.JOB_AWAITING_TICKS:
         context.writer.put(context.tables.awaiting_ticks, new_schedule + job_key, b"")
         schedules.request_stamping(context, context.catalog.schedule(new_schedule))

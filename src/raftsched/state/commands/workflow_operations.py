@@ -21,7 +21,7 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.stopping import cancellation, pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -42,7 +42,7 @@ def advance(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> i
             operation_queue.save(context, operation)
             return steps
         job_key, written_rows = keys.pack_id(operation.first + operation.position), writer.written_rows
-        job_row = writer.get(context.tables.jobs, job_key)
+        job_row = job_table.get(writer, job_key)
         if job_row is not None:
             steps += _history_steps(context, operation, job_key)
             if operation.action != command_pb2.WORKFLOW_ACTION_RETIRE:
@@ -84,7 +84,7 @@ def _apply_action(
     else:
         _cancel(context, job_key, job_row)
         if operation.action == command_pb2.WORKFLOW_ACTION_DELETE:
-            delete.remove_job(context, job_key, context.writer.get_all(context.tables.jobs, [job_key])[0])
+            delete.remove_job(context, job_key, job_table.get_all(context.writer, [job_key])[0])
 
 
 def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:

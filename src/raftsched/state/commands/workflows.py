@@ -17,7 +17,7 @@ from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, predecessors
+from raftsched.store.jobs import declared_keys, job_table, predecessors
 from raftsched.store.jobs.declarations import find_workflow, has_operation_in_progress, retiring_ids, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
@@ -108,7 +108,7 @@ def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
     size = workflow_size(context.writer, workflow)
     if size is None:
         raise WorkflowNotFound(workflow_id=str(workflow))
-    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(workflow, size)))
+    return dict(job_table.get_many(context.writer, id_columns.pack_id_range(workflow, size)))
 
 
 def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:

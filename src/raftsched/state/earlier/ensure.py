@@ -16,6 +16,7 @@ from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import id_columns, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import SKIP_REASON_UPDATED
 
 
@@ -36,7 +37,7 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
     Returns the time up to which they have fired or skipped their ticks.
     """
     processed_ms = 0
-    jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
+    jobs = job_table.get_many(context.writer, id_columns.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:
         state = job_row[rows.JOB_STATE]
         if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):

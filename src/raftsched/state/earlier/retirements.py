@@ -8,7 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.replacement import retired
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 
@@ -23,7 +23,7 @@ def begin_level(context: ApplyContext) -> None:
         if (named := get_declaration(writer, declared_keys.workflow_name(operation.first))) is not None:
             operation.declaration = declared_keys.key_of(named)
             _retire_steps(context, operation)
-        elif (job_row := writer.get(context.tables.jobs, keys.pack_id(operation.first))) is not None:
+        elif (job_row := job_table.get(writer, keys.pack_id(operation.first))) is not None:
             namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
             operation.declaration = declared_keys.declaration(
                 RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name
@@ -43,5 +43,5 @@ def _retire_steps(context: ApplyContext, operation: command_pb2.WorkflowOperatio
     writer, is_pruned = context.writer, get_declaration(context.writer, operation.declaration) is None
     if is_pruned:
         writer.put(context.tables.declared, declared_keys.pruned(operation.declaration), keys.pack_id(operation.first))
-    for job_key, _ in writer.get_many(context.tables.jobs, id_columns.pack_id_range(operation.first, operation.count)):
+    for job_key, _ in job_table.get_many(writer, id_columns.pack_id_range(operation.first, operation.count)):
         retired.set_flag(context, job_key, retirement_flags.PRUNED if is_pruned else retirement_flags.REPLACED)

@@ -14,6 +14,7 @@ from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.store.records import feed_rows
 from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, Source
 from raftsched.store.writer import Writer
@@ -136,7 +137,7 @@ class Feed:
             self._change(event_type, source).job_keys += group
 
     def skipped(self, job_key: bytes, reason: int) -> None:
-        if job_row := self._writer.get(self._writer.tables.jobs, job_key):
+        if job_row := job_table.get(self._writer, job_key):
             self.job(event_pb2.EVENT_TYPE_JOB_SKIPPED, job_key, job_row, reason)
 
     def alert(self, event_type: int, alert: alert_pb2.Alert) -> None:

@@ -15,6 +15,7 @@ from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
+from raftsched.store.jobs import job_table
 
 # No further shard is read after this many due rows. Jobs with consecutive ids and the same due time share a row, so two
 # million such jobs need fewer rows than this.
@@ -132,7 +133,7 @@ class _UnfiredEstimate:
         for key, size in sample:
             self.work += _ROW_WORK + size
             # The job may be missing, because a deleted job's retry can still be in the due index.
-            if job_rows := view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size)):
+            if job_rows := job_table.get_many(view, consecutive_keys(key[keys.DUE_JOB], size)):
                 profiles = [job_row[rows.JOB_PROFILE] for _, job_row in job_rows]
                 jobs.update(profiles)
                 # A job that was created with a time long past has been waiting only since its creation.

@@ -7,6 +7,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.calendar_rows import CalendarRecord, calendar_record
 
 # The most bytes of calendars in one page.
@@ -23,7 +24,7 @@ def count_users(view: View, namespace: str, *, without: Iterable[int]) -> Counte
 
     This predicts which calendars can be deleted once those jobs are gone. It reads every schedule.
     """
-    ignored = view.get_many(view.tables.jobs, [*map(keys.pack_id, set(without))])
+    ignored = job_table.get_many(view, [*map(keys.pack_id, set(without))])
     ended = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
     left = Counter(job_row[rows.JOB_SCHEDULE] for _, job_row in ignored if job_row[rows.JOB_STATE] not in ended)
     users: Counter[str] = Counter()

@@ -6,6 +6,7 @@ from itertools import islice
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 
 
@@ -42,7 +43,7 @@ def counts(view: View) -> Counts:
     tables = view.tables
     removed = view.get(tables.meta, meta_keys.META_REMOVED)
     executions = view.state().executions - (keys.unpack_id(removed) if removed is not None else 0)
-    return Counts(view.entries(tables.jobs), executions, view.entries(tables.dead_letters))
+    return Counts(job_table.count(view), executions, view.entries(tables.dead_letters))
 
 
 def kept(view: View) -> Kept:

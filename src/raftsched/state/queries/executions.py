@@ -15,6 +15,7 @@ from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1 import execution_pb2
 
@@ -131,7 +132,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         # Retention may have removed the session before the execution.
         workers[row.session] = rows.SessionRow.unpack(session).worker if session is not None else ""
     # The job's row may be missing, because a deleted job is removed before its executions.
-    job_row = view.get(view.tables.jobs, execution_row[rows.EXECUTION_JOB])
+    job_row = job_table.get(view, execution_row[rows.EXECUTION_JOB])
     return ExecutionRecord(
         execution,
         row,

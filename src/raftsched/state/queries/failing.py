@@ -17,6 +17,7 @@ from raftsched.state.queries.search.steps import Found, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
+from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # `failing_jobs` runs three searches: for dead letters, for executions that wait for a retry, and for retries that are
@@ -104,7 +105,7 @@ def streak_of(view: View, job: FailingJob) -> Streak:
 
 def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob | None:
     job_key, (execution, execution_row) = keys.pack_id(job), failed
-    job_row = view.get(view.tables.jobs, job_key)
+    job_row = job_table.get(view, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     recurs, is_dead = is_recurring(view, job_key, job_row), _is_dead(execution_row)

@@ -16,8 +16,8 @@ from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table, predecessors, retirement_flags
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs import predecessors, retirement_flags
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Wait
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.step_names import StepName, step_name
@@ -64,7 +64,7 @@ class JobRecord:
 
 def get_job(view: View, job: int) -> JobRecord | None:
     """Returns the job with this id, or None."""
-    job_row = view.get(view.tables.jobs, keys.pack_id(job))
+    job_row = job_table.get(view, keys.pack_id(job))
     return job_record(view, job, job_row) if job_row is not None else None
 
 
@@ -75,7 +75,7 @@ def get_job_as_created(view: View, job: int) -> JobRecord | None:
     waiting.
     """
     job_key = keys.pack_id(job)
-    if (job_row := view.get(view.tables.jobs, job_key)) is None:
+    if (job_row := job_table.get(view, job_key)) is None:
         return None
     if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, job_key) is None:
         job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, last_execution=keys.NO_EXECUTION)

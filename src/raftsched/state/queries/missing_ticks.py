@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys, meta_rows
 
 _LIVE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_PAUSED)
@@ -48,7 +49,7 @@ def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
 def _recurring(view: View, jobs: Iterable[int]) -> list[tuple[int, rows.JobRow]]:
     return [
         (keys.unpack_id(job_key), rows.JobRow.unpack(job_row))
-        for job_key, job_row in view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
+        for job_key, job_row in job_table.get_many(view, [keys.pack_id(job) for job in jobs])
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in _LIVE
     ]
 

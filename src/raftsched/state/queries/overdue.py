@@ -17,6 +17,7 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Wait
 from raftsched.v1 import alert_pb2, execution_pb2
@@ -237,7 +238,7 @@ class OverdueSearch:
 
     def _search_ancestor(self, job_key: bytes) -> "OverdueSearch | None":
         self.examined += 1
-        job_row = self._view.get(self._view.tables.jobs, job_key)
+        job_row = job_table.get(self._view, job_key)
         return None if job_row is None else OverdueSearch(self._view, self._catalog, job_key, job_row, self)
 
     def _roots_due_ms(self) -> int:

@@ -11,6 +11,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import JobRecord, last_execution_row
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Wait
 
 # The most dependency edges that one search reads. It reads each edge at most twice.
@@ -59,7 +60,7 @@ def _is_final(view: View, upstream: bytes, outcome: Outcome, may_unblock: dict[b
     Returns None if the upstream is UPSTREAM_FAILED itself, and `may_unblock` does not yet say whether a replay can
     unblock it.
     """
-    job_row = view.get(view.tables.jobs, upstream) if outcome.ended != Ended.SUCCEEDED else None
+    job_row = job_table.get(view, upstream) if outcome.ended != Ended.SUCCEEDED else None
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return True
     if (execution_row := last_execution_row(view, job_row)) is not None:

@@ -18,6 +18,7 @@ from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
+from raftsched.store.jobs import job_table
 from raftsched.store.queues import history_rows
 from raftsched.store.queues.history_rows import Figures
 from raftsched.v1 import execution_pb2
@@ -110,7 +111,7 @@ def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
         work += _ROW_WORK
         if value[rows.DUE_KIND] != rows.DUE_RETRY:
             size = value[rows.DUE_COUNT] if len(value) > 1 else 1
-            job_rows = view.get_many(view.tables.jobs, consecutive_keys(key[keys.DUE_JOB], size))
+            job_rows = job_table.get_many(view, consecutive_keys(key[keys.DUE_JOB], size))
             known = is_of_queue.cache_info().currsize
             number += sum(is_of_queue(job_row[rows.JOB_PROFILE]) for _, job_row in job_rows)
             work += size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.store.records.stored_count_rows import WATCHED
 
 # The most rows of one kind that a scrape reads.
@@ -49,7 +50,7 @@ def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[Watc
 
 
 def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
-    ((_, job_row),) = view.get_many(view.tables.jobs, [job_key])
+    ((_, job_row),) = job_table.get_many(view, [job_key])
     job = rows.JobRow.unpack(job_row)
     ((_, profile),) = view.get_many(view.tables.profiles, [job_row[rows.JOB_PROFILE]])
     success_ms, awaited_ms = keys.unpack_pair(times)

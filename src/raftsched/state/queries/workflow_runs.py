@@ -25,6 +25,7 @@ from raftsched.state.queries.workflows import node_name
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import queued_dependency_work, workflow_size
 from raftsched.store.jobs.dependency_rows import Instance, InstanceState, Wait, WorkKind
 from raftsched.v1 import execution_pb2
@@ -164,7 +165,7 @@ class Graph:
 
     def _node(self, position: int) -> GraphNode:
         view, job = self.view, self.id + position
-        job_row, header = (view.get(table, keys.pack_id(job)) for table in (view.tables.jobs, view.tables.waits))
+        job_row, header = job_table.get(view, keys.pack_id(job)), view.get(view.tables.waits, keys.pack_id(job))
         wait = Wait.unpack(header) if header else None
         upstreams = [upstream - self.id for upstream in id_columns.unpack_ids(wait.upstreams)] if wait else []
         row = rows.JobRow.unpack(job_row) if job_row else None

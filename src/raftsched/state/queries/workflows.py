@@ -8,6 +8,7 @@ from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import workflow_size
 
 
@@ -22,11 +23,12 @@ class NodeRecord:
 
 def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | None]]:
     """Yields the workflow ids under `before`, newest first, each with its first remaining job's row or None."""
-    cursor, jobs = view.cursor(view.tables.workflows), view.cursor(view.tables.jobs)
+    cursor = view.cursor(view.tables.workflows)
     while cursor.prev() if cursor.set_range(keys.pack_id(before)) else cursor.last():
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         end = keys.pack_id(before + (workflow_size(view, before) or 0))
-        yield before, jobs.value() if jobs.set_range(keys.pack_id(before)) and jobs.key() < end else None
+        job_key, job_row = next(job_table.scan(view, keys.pack_id(before)), (end, None))
+        yield before, job_row if job_key < end else None
 
 
 def list_nodes(

@@ -20,7 +20,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.replacement import retirement
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Table
-from raftsched.store.jobs import declared_keys, predecessors
+from raftsched.store.jobs import declared_keys, job_table, predecessors
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.store.records import audit_rows
@@ -101,7 +101,7 @@ def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
     """
     if context.level < levels.LEVEL_3:
         return set()
-    found = context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in jobs])
+    found = job_table.get_many(context.writer, [keys.pack_id(job) for job in jobs])
     profiles = {job_row[rows.JOB_PROFILE] for _, job_row in found}
     return {context.catalog.profile(profile).message.namespace for profile in profiles}
 
@@ -150,7 +150,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
         workflows = predecessors.of_workflow(writer, jobs[0])
         return [job for first in workflows for job in range(first, first + (workflow_size(writer, first) or 0))]
     job_key = keys.pack_id(jobs[0])
-    job_row = writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(writer, job_key)
     named = retirement.retiring_predecessors(context, job_key, job_row) if job_row is not None else {}
     return sorted({*map(keys.unpack_id, named), *predecessors.of_step(writer, jobs[0])})
 
@@ -171,7 +171,7 @@ def _fill_in_name(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
     is_workflow = context.level >= levels.LEVEL_3 and isinstance(operation, _ON_WORKFLOWS)
     if is_workflow and (named := get_declaration(context.writer, declared_keys.workflow_name(jobs[0]))):
         record.name, record.namespace = named.name, named.namespace
-    elif len(jobs) == 1 and (job_row := context.writer.get(context.tables.jobs, keys.pack_id(jobs[0]))):
+    elif len(jobs) == 1 and (job_row := job_table.get(context.writer, keys.pack_id(jobs[0]))):
         record.name = rows.JobRow.unpack(job_row).name
         record.namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
 

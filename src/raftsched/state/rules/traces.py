@@ -11,6 +11,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.cursors import find_among
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 
@@ -38,7 +39,7 @@ def of_block(context: ApplyContext, leased: ExecutionBatch) -> list[worker_pb2.T
     of_jobs = _find(context, OF_JOB, leased.job_keys())
     if not of_triggers and not of_jobs:
         return []
-    job_rows = context.writer.get_many(context.tables.jobs, list(of_jobs))
+    job_rows = job_table.get_many(context.writer, list(of_jobs))
     recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
     traced: dict[tuple[bytes, bool], list[int]] = {}
     for execution_key, execution_row in zip(execution_keys, leased.rows(), strict=True):

@@ -15,7 +15,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader, View
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.dependency_rows import Work
 from raftsched.store.writer import Writer
@@ -84,7 +84,7 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
         parts.append(job_names.current_job(reader, declared.namespace, declared.name) or b"")
     elif declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW:
         parts.append(reader.get(tables.declared, declared_keys.workflow_name(declared.id)) or b"")
-    for job_key, job_row in reader.get_many(tables.jobs, id_columns.pack_id_range(declared.id, declared.count)):
+    for job_key, job_row in job_table.get_many(reader, id_columns.pack_id_range(declared.id, declared.count)):
         state = rows.JOB_WAITING if job_row[rows.JOB_STATE] == rows.JOB_AWAITING_TICKS else job_row[rows.JOB_STATE]
         parts.append(job_key + bytes((state,)) + job_row[rows.JOB_PAYLOAD_TO_SCHEDULE])
     return keys.digest_key(parts)

@@ -13,7 +13,7 @@ from itertools import islice, takewhile
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, retiring_ids, with_prefix, workflow_size
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -118,7 +118,7 @@ def kept_steps(view: View, job: int, job_name: str) -> list[int]:
     for first in kept_workflows(view, workflow):
         stayed = view.get(table, keys.workflow_node(first, at)) == name
         found.append(first + at if stayed else steps_of(view, first).get(name, 0))
-    kept = view.get_many(view.tables.jobs, [keys.pack_id(step) for step in found])
+    kept = job_table.get_many(view, [keys.pack_id(step) for step in found])
     return [keys.unpack_id(job_key) for job_key, job_row in kept if rows.job_name(job_row) == job_name]
 
 

@@ -11,6 +11,7 @@ from raftsched.client import BulkKind, Client, JobSpec, Node, OverlapPolicy, Wor
 from raftsched.state.queries.overdue import OverdueSearch
 from raftsched.state.results import Leased
 from raftsched.store import keys
+from raftsched.store.jobs import job_table
 from raftsched.v1.alert_pb2 import ALERT_KIND_NEVER_STARTED
 from tests.unit.api.apply.support import MINUTE, START, downstream, etl, lease, outcomes, run_all
 from tests.unit.api.bulk.bulk_leader import Leader
@@ -89,7 +90,7 @@ async def test_pausing_a_completed_job_suspends_its_overlap_queue(api: Api, sdk:
     api.core.succeed(running)
     assert run_all(api) == []
     view = api.core.machine.view()
-    search = OverdueSearch(view, api.core.machine.catalog, *view.get_many(view.tables.jobs, [keys.pack_id(1)])[0])
+    search = OverdueSearch(view, api.core.machine.catalog, *job_table.get_many(view, [keys.pack_id(1)])[0])
     assert search.since(ALERT_KIND_NEVER_STARTED, None) is None
     await sdk.resume(1)
     assert run_all(api) == QUEUED

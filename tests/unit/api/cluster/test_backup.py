@@ -16,6 +16,7 @@ from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.model.errors import StoreCorrupt, TooManyRequests
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import BackupHeader, read_backup
+from raftsched.store.jobs import job_table
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.api.support import START_MS, Api, LocalCore, refused
 
@@ -47,7 +48,7 @@ async def test_a_backup_contains_every_confirmed_write(api: Api, tmp_path: Path)
         read_backup(tmp_path / "backup", file.write)
     store = Store(tmp_path / "copy", map_size=1 << 30)
     with store.read() as view:
-        assert view.entries(view.tables.jobs) == 400
+        assert job_table.count(view) == 400
         assert view.state().digest == machine.digest
     store.close()
     assert leftovers(api) == []

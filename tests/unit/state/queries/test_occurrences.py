@@ -9,6 +9,7 @@ from raftsched.state.queries import occurrences as occurrence_queries
 from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, START_MS, SUCCEEDED, Node, minute
 
@@ -48,7 +49,7 @@ def summary(record: OccurrenceRecord) -> tuple[int, object]:
 def start(node: Node, job: int, scheduled_for_ms: int, cause: int, **settings: object) -> int:
     context = node.machine._context
     key = keys.pack_id(job)
-    row = context.writer.get_all(context.tables.jobs, [key])[0]
+    row = job_table.get_all(context.writer, [key])[0]
     started = overlap.start(context, key, row, scheduled_for_ms, cause, **settings)  # type: ignore[arg-type]
     return keys.unpack_id(started.execution_key) if started.execution_key else 0
 

@@ -26,6 +26,7 @@ from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
@@ -301,6 +302,8 @@ class Node:
         return found
 
     def table(self, name: str) -> list[tuple[bytes, bytes]]:
+        if name == "jobs":
+            return list(job_table.scan(Writer(self.store)))
         if name == "executions":
             return list(ExecutionReader(Writer(self.store)).scan())
         if name == "results":
@@ -325,6 +328,8 @@ class Node:
         return list(self.store.write.cursor(getattr(self.store.tables, name)))
 
     def _row(self, table: str, key: bytes) -> bytes:
+        if table == "jobs":
+            return job_table.get_all(Writer(self.store), [key])[0]
         if table == "executions":
             return ExecutionReader(Writer(self.store)).get_all([key])[0]
         value = self.store.write.get(key, db=getattr(self.store.tables, table))

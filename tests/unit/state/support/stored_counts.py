@@ -6,6 +6,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.queries import stored_counts
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
 
 
@@ -14,7 +15,7 @@ def check_stored_counts(machine: Machine) -> None:
     tables = view.tables
     if machine.level == 1 or view.cursor(tables.stored_counts).set_range(JOBS_LEFT):
         return
-    jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in view.cursor(tables.jobs)}
+    jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in job_table.scan(view)}
     assert stored_counts.by_namespace(view, PAUSED_COUNT) == Counter(
         decode_profile(job.profile, view.get(tables.profiles, keys.pack_small_id(job.profile))).message.namespace
         for job in jobs.values()

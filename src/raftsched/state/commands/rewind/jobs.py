@@ -16,7 +16,7 @@ from raftsched.state.rules.creation.checks import current_job_of_name
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
 # A `run_at` this close to the creation time is taken to mean "now". Such a time comes from the clock of the node that
@@ -70,7 +70,7 @@ def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> No
     if is_delayed:
         context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(run_at_ms))
     moved = rows.changed_job(job_row, scheduled_for_ms=run_at_ms, created_ms=max(0, created_ms - excess_ms))
-    context.writer.put(context.tables.jobs, job_key, moved)
+    job_table.put(context.writer, job_key, moved)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_entry.remove(context, job_key, job_row)
         due_entry.put(context, job_key, moved)
@@ -123,7 +123,7 @@ def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes,
     if history.repair_history(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
         return True
     job_row = rows.changed_job(_repair_timestamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     return False
 
 
@@ -139,7 +139,7 @@ def _repair_timestamps(context: ApplyContext, job_key: bytes, job_row: bytes) ->
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     if excess_ms := context.rewind.excess_ms(created_ms, now_ms):
         job_row = rows.changed_job(job_row, created_ms=max(0, created_ms - excess_ms))
-        writer.put(context.tables.jobs, job_key, job_row)
+        job_table.put(writer, job_key, job_row)
     return job_row
 
 
@@ -178,7 +178,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
     if name := rows.JobRow.unpack(job_row).name:
         context.names.put(profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
     schedules.request_stamping(context, schedule)
     return job_row
@@ -206,7 +206,7 @@ def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_r
     if state != rows.JOB_PAUSED:
         state = rows.JOB_AWAITING_TICKS if next_ms is None else rows.JOB_WAITING
     job_row = rows.changed_job(job_row, state=state, scheduled_for_ms=next_ms or after_ms)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     awaiting_key = job_row[rows.JOB_SCHEDULE] + job_key
     if next_ms is None:
         context.writer.put(context.tables.awaiting_ticks, awaiting_key, b"")

@@ -13,6 +13,7 @@ from raftsched.state.commands.rewind import jobs, timers
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import rewind_rows
 
 # Most rows need no repair and are cheap to check, so a step reads up to this many times the Tick command's `limit`.
@@ -89,7 +90,9 @@ def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
     phase = _PHASES[rewind.phase - 1]
     cursor = context.writer.cursor(getattr(context.tables, phase.table))
     found = []
-    if cursor.set_range(rewind.place or phase.prefix):
+    if phase.table == "jobs":
+        found = list(islice(job_table.scan(context.writer, rewind.place), limit + 1))
+    elif cursor.set_range(rewind.place or phase.prefix):
         found = [(key, value) for key, value in islice(cursor.iternext(), limit + 1) if key.startswith(phase.prefix)]
     for number, (key, value) in enumerate(found):
         if number == limit or budget.is_spent or phase.repair(context, key, value):

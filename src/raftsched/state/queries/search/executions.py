@@ -21,6 +21,7 @@ from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
+from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # The number of consecutive ids that are read at once. It must divide 1,024, the number of ids in one bitmap of the
@@ -120,7 +121,7 @@ def _link_until(view: View, job: int, newest_id: int) -> int | None:
     execution_row = ExecutionReader(view).get(keys.pack_id(newest_id))
     if execution_row is not None and rows.number_at(execution_row, rows.EXECUTION_JOB) == job:
         return newest_id
-    job_row = view.get(view.tables.jobs, keys.pack_id(job)) or b""
+    job_row = job_table.get(view, keys.pack_id(job)) or b""
     links = chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
     for link, _, _ in islice(links, _LINKS_TRIED):
         if link <= newest_id:

@@ -6,8 +6,9 @@ from heapq import merge
 from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
 from raftsched.store import keys, rows
-from raftsched.store.cursors import end_keys, rows_beyond
+from raftsched.store.cursors import end_keys
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
 # The due time that a scan position has for jobs without a next run, so that they sort last.
@@ -20,7 +21,7 @@ _RETRIES = keys.MAX_ID
 def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first: bool = False) -> Iterator[Step[int]]:
     """Scans jobs by id, starting past `after_id`. For all jobs pass 0, or MAX_ID with `newest_first`."""
     matcher = JobMatcher(view, wanted)
-    for job_key, job_row in rows_beyond(view.cursor(view.tables.jobs), keys.pack_id(after_id), backwards=newest_first):
+    for job_key, job_row in job_table.scan_beyond(view, keys.pack_id(after_id), backwards=newest_first):
         if matcher.matches(job_key, job_row):
             job = keys.unpack_id(job_key)
             yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))
@@ -52,7 +53,7 @@ def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterato
     for due_ms, job in merge(*(_due_in(view, shard, after) for shard in range(keys.SHARDS))):
         matcher.cost += LOOKUP_COST
         job_key = keys.pack_id(job)
-        job_row = view.get(view.tables.jobs, job_key)
+        job_row = job_table.get(view, job_key)
         if job_row is not None and matcher.matches(job_key, job_row):
             yield Step((due_ms, job - 1), matcher.take_cost(), (job, job_row))
         elif matcher.cost >= STEP_COST:

@@ -10,6 +10,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -182,7 +183,7 @@ class ExecutionMatcher(_Matcher):
 
     def _job_matches(self, job_key: bytes) -> bool:
         self.cost += LOOKUP_COST
-        job_row = self._view.get(self._view.tables.jobs, job_key)
+        job_row = job_table.get(self._view, job_key)
         return job_row is not None and self._tail_matches(job_key, job_row)
 
     def _error_matches(self, execution: int, execution_row: bytes) -> bool:

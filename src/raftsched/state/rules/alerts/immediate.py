@@ -20,6 +20,7 @@ from raftsched.state.rules.alerts import lifecycle
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.v1 import alert_pb2, event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
     ALERT_END_JOB_ENDED,
@@ -85,7 +86,7 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
     if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
         return
     batch, job_keys = _executions_and_jobs(change)
-    job_rows = dict(context.writer.get_many(context.tables.jobs, job_keys))
+    job_rows = dict(job_table.get_many(context.writer, job_keys))
     for offset, job_key in enumerate(job_keys):
         job, job_row = int.from_bytes(job_key), job_rows.get(job_key)
         if job_row is None:
@@ -150,7 +151,7 @@ def _resolve_if_cleared(
     context: ApplyContext, alert: Alert, change: Change, batch: ExecutionBatch | None, offset: int
 ) -> None:
     rule = context.alerts.rule_of(alert)
-    job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
+    job_row = job_table.get(context.writer, keys.pack_id(alert.job_id))
     if rule is None or job_row is None or change.type in _JOB_ENDS:
         lifecycle.resolve(context, alert, ALERT_END_JOB_ENDED)
     elif batch is None:

@@ -19,8 +19,8 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences import calendars
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs import retirement_flags
 from raftsched.v1 import job_pb2
 
 # The latest accepted time. The margin below MAX_MS keeps due times in range after jitter is added.
@@ -223,7 +223,7 @@ def current_job_of_name(context: ApplyContext, namespace: str, name: str) -> int
     current = job_names.current_job(context.writer, namespace, name)
     if current is None or retirement_flags.is_retired(context.writer, current):
         return None
-    job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [current])[0])
+    job = rows.JobRow.unpack(job_table.get_all(context.writer, [current])[0])
     if job.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):
         return None
     if job.state == rows.JOB_FIRED:

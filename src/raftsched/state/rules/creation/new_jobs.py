@@ -16,6 +16,7 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
@@ -108,7 +109,7 @@ def write_jobs(
         job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
     job_keys = id_columns.pack_id_range(first, len(job_rows))
-    writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+    job_table.append(writer, job_keys, job_rows)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, job_keys, job_rows)
     due.put_jobs(context, *due_first, rows.DUE_FIRST)
     due.put_jobs(context, *due_tick, rows.DUE_TICK)

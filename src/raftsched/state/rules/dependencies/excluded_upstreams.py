@@ -14,6 +14,7 @@ from itertools import islice
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Wait
 from raftsched.v1 import execution_pb2
@@ -44,7 +45,7 @@ def is_tick_propagating(context: ApplyContext, job_key: bytes, instance: bytes) 
 
 def is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
     """Whether the job is cancelled or deleted."""
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
@@ -138,7 +139,7 @@ class ExclusionSearch:
                 break
             skip = rows.SkippedRow.unpack(value)
             if skip.last_scheduled_for_ms >= time_ms:
-                job_row = context.writer.get(context.tables.jobs, job_key)
+                job_row = job_table.get(context.writer, job_key)
                 return job_row is not None and self._range_covers(
                     job_key, job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip
                 )

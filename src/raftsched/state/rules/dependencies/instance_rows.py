@@ -14,6 +14,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, Place, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
@@ -34,7 +35,7 @@ class DependentJob:
 def load(context: ApplyContext, job_key: bytes) -> DependentJob | None:
     """Returns the dependent job, or None if it is deleted or cancelled, or has no upstreams."""
     value = context.writer.get(context.tables.waits, job_key)
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     return DependentJob(job_key, job_row, Wait.unpack(value))

@@ -30,6 +30,7 @@ from raftsched.state.rules.dependencies.instance_rows import (
 )
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome, Place, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -393,4 +394,4 @@ def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None
     elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.job_key, job.job_row)
     job.job_row = rows.changed_job(job.job_row, state=state)
-    context.writer.put(context.tables.jobs, job.job_key, job.job_row)
+    job_table.put(context.writer, job.job_key, job.job_row)

@@ -14,6 +14,7 @@ from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
@@ -178,7 +179,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
     """Looks up the jobs that exist already. Raises JobNotFound."""
     writer, tables = context.writer, context.tables
     wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
-    found = dict(writer.get_many(tables.jobs, wanted))
+    found = dict(job_table.get_many(writer, wanted))
     upstreams = _Upstreams()
     for number, of_job in outside.items():
         for place, job_key in enumerate(of_job):

@@ -19,6 +19,7 @@ from raftsched.state.rules.dependencies.recurring_successes import (
 )
 from raftsched.state.rules.occurrences.spawn import spawn_downstreams
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
     Ended,
@@ -68,7 +69,7 @@ def _eligible_downstreams(context: ApplyContext, job_keys: Sequence[bytes]) -> d
     """
     cursor, eligible = context.writer.cursor(context.tables.waits), {}
     is_free = cache(lambda profile_key: starts_freely(context.catalog.profile(profile_key)))
-    for job_key, job_row in zip(job_keys, context.writer.get_each(context.tables.jobs, job_keys), strict=True):
+    for job_key, job_row in zip(job_keys, job_table.get_each(context.writer, job_keys), strict=True):
         if not (job_row and job_row.startswith(_BLOCKED_AND_NEVER_RUN) and is_free(job_row[rows.JOB_PROFILE])):
             continue
         if job_key in context.tracked or job_key in context.successors or not (wait := cursor.get(job_key)):

@@ -19,6 +19,7 @@ from raftsched.state.rules.dependencies import instances, kept_instances
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences.spawn import spawn_downstreams
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import (
     WAIT_HEAD,
     Ended,
@@ -180,7 +181,7 @@ def _flagged_upstreams(context: ApplyContext, successes: Sequence[_Success]) -> 
 
 def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, bytes]:
     """Returns the rows of those jobs that are BLOCKED, have no unfinished execution, and pass `starts_freely`."""
-    found = context.writer.get_many(context.tables.jobs, job_keys)
+    found = job_table.get_many(context.writer, job_keys)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
     plain = {key for key, profile in profiles.items() if starts_freely(profile)}
     newest = {job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found} - {keys.NO_EXECUTION}
@@ -250,7 +251,7 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     job_keys = [keys.pack_id(work.job) for work in batch]
     instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, batch, strict=True)]
     found = dict(writer.get_many(table, job_keys + instance_keys))
-    states = {job_key: job_row[rows.JOB_STATE] for job_key, job_row in writer.get_many(context.tables.jobs, job_keys)}
+    states = {job_key: job_row[rows.JOB_STATE] for job_key, job_row in job_table.get_many(writer, job_keys)}
     left: list[Work] = []
     gone: list[bytes] = []
     closed: list[bytes] = []

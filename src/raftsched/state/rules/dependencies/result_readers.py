@@ -12,7 +12,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import (
     EDGES_RECURRING,
@@ -142,7 +142,7 @@ class ResultReaders:
     def _causes(self, job_key: bytes, instance: bytes, execution: int) -> list[_Run] | None:
         """Returns None if the run itself is open. Otherwise returns the upstream runs whose success could revive it."""
         writer, tables = self._context.writer, self._context.tables
-        job_row = writer.get(tables.jobs, job_key)
+        job_row = job_table.get(writer, job_key)
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             return []
         if self._context.graph.is_end_pending(job_key, instance):

@@ -30,7 +30,7 @@ from raftsched.state.rules.dependencies import (
 )
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import is_any_retiring, workflow_size
 from raftsched.store.jobs.dependency_rows import (
     EDGES_ONCE,
@@ -82,7 +82,7 @@ def _replaced_recurring(context: ApplyContext, job_keys: Sequence[bytes]) -> lis
     places = {keys.extra(job_key, keys.EXTRA_RETIREMENT): job_key for job_key in job_keys}
     flagged = [places[key] for key, _ in context.writer.get_many(context.tables.extras, places)]
     replaced = [job_key for job_key in flagged if retirement_flags.successor_of(context.writer, job_key)]
-    found = context.writer.get_many(context.tables.jobs, replaced)
+    found = job_table.get_many(context.writer, replaced)
     return [
         job_key for job_key, job_row in found if new_edges.edge_kind_of(context, job_key, job_row) == EDGES_RECURRING
     ]

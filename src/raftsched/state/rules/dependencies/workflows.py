@@ -10,6 +10,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import workflow_size
 
 _CAN_START = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
@@ -51,7 +52,7 @@ def has_only_paused_steps(context: ApplyContext, workflow: int) -> bool:
     """
     has_paused = False
     for job in range(workflow, workflow + (workflow_size(context.writer, workflow) or 0)):
-        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        job_row = job_table.get(context.writer, keys.pack_id(job))
         if job_row is not None and job_row[rows.JOB_STATE] in _CAN_START:
             return False
         has_paused |= job_row is not None and job_row[rows.JOB_STATE] in rows.PAUSED_STATES

@@ -10,6 +10,7 @@ from itertools import compress
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +25,7 @@ class DueLanes:
 def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
     """Reads up to `limit` keys of one shard, from the key `start` up to the time `until_ms`. Writes nothing."""
     found, following = due.scan(context, start, until_ms, limit)
-    job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
+    job_rows = job_table.get_each(context.writer, [key[keys.DUE_JOB] for key in found])
     # A retry can stay in the index after its job was deleted. Such keys are omitted.
     found = list(compress(found, job_rows))
     profiles = [job_row[rows.JOB_PROFILE] for job_row in job_rows if job_row]

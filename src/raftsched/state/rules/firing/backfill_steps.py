@@ -15,7 +15,7 @@ from raftsched.state.rules.firing.backfills import chunks, end, exclude_ticks, e
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2
@@ -34,7 +34,7 @@ def step(context: ApplyContext, deadline: bytes) -> None:
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
     backfill = BackfillRow.unpack(value)
     job_key = keys.pack_id(backfill.job)
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         end(context, number, backfill, _CANCELLED)
     elif backfill.search:

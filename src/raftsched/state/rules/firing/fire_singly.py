@@ -15,6 +15,7 @@ from raftsched.state.rules.occurrences import catch_up, completion, overlap, ran
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 # The cause that an execution's row stores for a scheduled occurrence.
@@ -40,7 +41,7 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
         if fired and budget.is_spent:
             break
         fired += 1
-        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+        job_row = job_table.get_all(context.writer, [job_key])[0]
         profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
         label = job_row[rows.JOB_SCHEDULE]
         if label == rows.NO_SCHEDULE:
@@ -176,7 +177,7 @@ def _schedule_next_tick(
         paced = keys.extra(job_key, keys.EXTRA_PACED)
         context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
     job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     due_entry.put(context, job_key, job_row)
     if catch_up.is_missed(due_ms, now_ms):
         catch_up.keep_ticks(context, job_key, job_row)
@@ -187,7 +188,7 @@ def _schedule_next_tick(
 def _set_awaiting_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
     """Makes the job wait until the leader has extended its schedule's tick table beyond `last_ms`."""
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS, scheduled_for_ms=last_ms)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 

@@ -12,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
@@ -64,7 +64,7 @@ def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration
     step, even if the later job belongs to another workflow or to none.
     """
     count = declared.count if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW else 0
-    for job_key, job_row in context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, count)):
+    for job_key, job_row in job_table.get_many(context.writer, id_columns.pack_id_range(declared.id, count)):
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             context.writer.put(context.tables.declared, _key_of_step(context, job_key, job_row), retiring_key)
 

@@ -17,6 +17,7 @@ from raftsched.state.memory.profile_columns import ProfileColumns, Traits
 from raftsched.store import arrays, id_columns, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.store.records.feed_rows import Source
 from raftsched.v1 import execution_pb2
 
@@ -97,7 +98,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
 
 
 def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
-    if context.is_own and (job_row := context.writer.get(context.tables.jobs, job_key)):
+    if context.is_own and (job_row := job_table.get(context.writer, job_key)):
         word = execution_pb2.SkipReason.Name(reason).removeprefix("SKIP_REASON_").lower()
         labels = _namespace(context, job_row[rows.JOB_PROFILE]), "skipped", word
         context.job_metrics.occurrences.of(labels, context.now_ms).add(count)

@@ -16,6 +16,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import find_among, seek_back
+from raftsched.store.jobs import job_table
 from raftsched.store.records.stored_count_rows import (
     DEAD_COUNT,
     DEAD_LETTERS_LEFT,
@@ -55,7 +56,7 @@ def apply_changes(context: ApplyContext) -> None:
 def update_job(context: ApplyContext, job_key: bytes, *, has_succeeded: bool = False) -> None:
     """Updates the stored counts to match the job's current row, or its deletion."""
     if context.level >= levels.LEVEL_2:
-        job_row = context.writer.get(context.tables.jobs, job_key)
+        job_row = job_table.get(context.writer, job_key)
         _update_pause_count(context, job_key, job_row)
         _update_watch(context, job_key, job_row, has_succeeded=has_succeeded)
 
@@ -122,7 +123,8 @@ def is_migrating(context: ApplyContext) -> bool:
 
 def count_some(context: ApplyContext, limit: int) -> None:
     """Advances the migration by up to `limit` jobs and `limit` dead letters."""
-    for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
+    job_keys = [job_key for job_key, _ in _take(context, JOBS_LEFT, context.tables.jobs, limit)]
+    for job_key, job_row in job_table.get_many(context.writer, job_keys):
         if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
             update_job(context, job_key)
     dead_letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)

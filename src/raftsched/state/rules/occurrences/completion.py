@@ -6,6 +6,7 @@ A new job may then take its name.
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import catch_up
 from raftsched.store import rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import event_pb2
 
 
@@ -14,6 +15,6 @@ def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
     catch_up.caught_up(context, job_key, job_row)
     job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
     return job_row

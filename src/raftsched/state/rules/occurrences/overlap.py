@@ -20,6 +20,7 @@ from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue, predecessor_runs, skipped, start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 
@@ -78,7 +79,7 @@ def start(
             return Start(None, queued=True, skipped=False, job_row=job_row)
         if settings.overlap == _REPLACE and _replace(context, job_key):
             # Cancelling the executions may have changed the job's row.
-            job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+            job_row = job_table.get_all(context.writer, [job_key])[0]
     execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
 
@@ -110,7 +111,7 @@ def start_next_queued(context: ApplyContext, job_key: bytes) -> None:
     """
     if _is_busy(context, job_key):
         return
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_BLOCKED_PAUSED, rows.JOB_CANCELLED):
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])

@@ -9,7 +9,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap_queue
-from raftsched.store.jobs import predecessors, retirement_flags
+from raftsched.store.jobs import job_table, predecessors, retirement_flags
 
 
 def linked_successors(context: ApplyContext, predecessor: bytes) -> list[bytes]:
@@ -22,7 +22,7 @@ def current_successors(context: ApplyContext, predecessor: bytes) -> list[tuple[
     found = [
         key for key in linked_successors(context, predecessor) if not retirement_flags.is_retired(context.writer, key)
     ]
-    return context.writer.get_many(context.tables.jobs, found)
+    return job_table.get_many(context.writer, found)
 
 
 def inherited_executions(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
@@ -37,7 +37,7 @@ def linked_predecessors(context: ApplyContext, job_key: bytes) -> list[tuple[byt
     """Returns the keys and rows of the job's linked predecessors, oldest first."""
     if job_key not in context.successors:
         return []
-    return context.writer.get_many(context.tables.jobs, predecessors.predecessors_of(context.writer, job_key))
+    return job_table.get_many(context.writer, predecessors.predecessors_of(context.writer, job_key))
 
 
 def has_stalled_queue(context: ApplyContext, job_key: bytes) -> bool:

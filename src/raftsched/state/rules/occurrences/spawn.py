@@ -12,6 +12,7 @@ from raftsched.state.rules.executions.transitions import status
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 # The fields of a new execution's row that follow the time of its firing.
@@ -55,7 +56,7 @@ def spawn(
         # ran_ahead.py has flagged the tick as fired, and must now index its execution.
         ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
-    context.writer.put(context.tables.jobs, job_key, job_row)
+    job_table.put(context.writer, job_key, job_row)
     context.ready.add({context.catalog.profile(profile).lane: [execution]})
     return execution_key, job_row
 
@@ -87,7 +88,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
     context.state.executions += len(met)
     batch = ExecutionBatch.of_rows(id_columns.pack_id_range(first, len(met)), execution_rows)
     context.executions.append(batch)
-    context.writer.put_many(context.tables.jobs, job_keys, job_rows)
+    job_table.put_heads(context.writer, job_keys, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
     context.ready.add_ranges(ranges)
     return zip(job_keys, range(first, first + len(met)), strict=True)

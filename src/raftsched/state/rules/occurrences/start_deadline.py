@@ -14,6 +14,7 @@ from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
@@ -105,7 +106,7 @@ def on_deadline(context: ApplyContext, deadline: bytes) -> None:
 
 def _skip_queued(context: ApplyContext, job_key: bytes, place: int) -> None:
     occurrence = overlap_queue.find(context, job_key, place)
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if occurrence is None or job_row is None:
         return
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -128,7 +129,7 @@ def skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> N
     """Cancels an execution that the caller has removed from the ready queue, and records its occurrence as skipped."""
     end_as_revoked(context, execution_key, execution_row, is_skipped=True)
     job_key = execution_row[rows.EXECUTION_JOB]
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is not None:
         record(
             context,

@@ -14,7 +14,7 @@ from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.state.rules.replacement import upstream_successors
 from raftsched.state.rules.replacement.upstream_successors import PendingTicks, unstarted
 from raftsched.store import id_columns, keys
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Ended, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
@@ -88,7 +88,7 @@ def _transfer_unstarted(
         found.times_ms.update(work.instance for work in missed if keys.pack_id(work.job) == upstream)
         return found
 
-    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    job_row = job_table.get_all(context.writer, [job_key])[0]
     limit = _MAX_NOTIFICATIONS // len(old_upstream_of) if old_upstream_of else 0
     for number, (time_ms, instance) in enumerate(unstarted(context, job_key).items()):
         if number >= limit:

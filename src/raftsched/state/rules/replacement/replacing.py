@@ -18,7 +18,7 @@ from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, 
 from raftsched.state.rules.replacement import instance_transfer, overlap_links, retired, retirement
 from raftsched.state.rules.stopping import schedule_end
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, retirement_flags
 from raftsched.store.jobs.declarations import retiring_ids
 from raftsched.store.jobs.predecessors import steps_of
 from raftsched.v1 import apply_pb2, execution_pb2, job_pb2
@@ -109,7 +109,7 @@ def align_ended_schedules(context: ApplyContext, ended: Sequence[EndedSchedule])
 
 
 def _row(context: ApplyContext, job_key: bytes) -> bytes:
-    return context.writer.get_all(context.tables.jobs, [job_key])[0]
+    return job_table.get_all(context.writer, [job_key])[0]
 
 
 def _jobs_by_step_name(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
@@ -164,7 +164,7 @@ def _transfer_queue(
     The predecessor is never resumed, so occurrences that no taker accepts are recorded as skipped.
     """
     waiting, passed = overlap_queue.of_job(context, job_key), set()
-    for taker, taker_row in context.writer.get_many(context.tables.jobs, takers if waiting else ()):
+    for taker, taker_row in job_table.get_many(context.writer, takers if waiting else ()):
         settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
         if settings.overlap != job_pb2.OVERLAP_POLICY_QUEUE or taker_row[rows.JOB_STATE] != rows.JOB_PAUSED:
             continue
@@ -209,7 +209,7 @@ def _transfer_missed_ticks(context: ApplyContext, job_key: bytes, job_row: bytes
         due_entry.remove(context, taker, taker_row)
     writer.delete(tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + taker)
     taker_row = rows.changed_job(taker_row, scheduled_for_ms=keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]))
-    writer.put(tables.jobs, taker, taker_row)
+    job_table.put(writer, taker, taker_row)
     catch_up.caught_up(context, taker, taker_row)
     if waits:
         if (paced := writer.get(tables.extras, keys.extra(job_key, keys.EXTRA_PACED))) is not None:

@@ -23,7 +23,7 @@ from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.state.rules.replacement import instance_transfer, overlap_links
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys, predecessors, retirement_flags
+from raftsched.store.jobs import declared_keys, job_table, predecessors, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.jobs.declarations import operation_actions, queued_dependency_work, with_prefix
 from raftsched.store.jobs.dependency_rows import WorkKind
@@ -174,7 +174,7 @@ def retiring_key(operation: command_pb2.WorkflowOperation) -> bytes:
 
 
 def jobs_in_range(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
-    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(first, count)))
+    return dict(job_table.get_many(context.writer, id_columns.pack_id_range(first, count)))
 
 
 def is_recurring(job_row: bytes) -> bool:
@@ -202,4 +202,4 @@ def retiring_predecessors(context: ApplyContext, job_key: bytes, job_row: bytes)
         return {}
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     found = predecessors.of_job(context.writer, namespace, rows.job_name(job_row), keys.unpack_id(job_key))
-    return dict(sorted(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]), reverse=True))
+    return dict(sorted(job_table.get_many(context.writer, [*map(keys.pack_id, found)]), reverse=True))

@@ -14,7 +14,7 @@ from raftsched.state.rules.dependencies.kept_instances import live_times_ms
 from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.store import keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Work, WorkKind, upstreams_of
 
@@ -37,7 +37,7 @@ def past_outcomes(context: ApplyContext, job_key: bytes, limit: int) -> list[Wor
     """
     writer, tables, job = context.writer, context.tables, keys.unpack_id(job_key)
     ends: list[Work] = []
-    execution_key = writer.get_all(tables.jobs, [job_key])[0][rows.JOB_LAST_EXECUTION]
+    execution_key = job_table.get_all(writer, [job_key])[0][rows.JOB_LAST_EXECUTION]
     for _ in range(limit):
         if (execution_row := context.executions.get(execution_key)) is None:
             break
@@ -90,7 +90,7 @@ def pending_ticks(context: ApplyContext, job_key: bytes) -> PendingTicks:
 
 def _add_ticks(context: ApplyContext, job_key: bytes, found: PendingTicks) -> list[bytes]:
     """Adds the job's pending ticks to `found`. Returns the upstreams that may bring it further ticks."""
-    job_row = context.writer.get(context.tables.jobs, job_key)
+    job_row = job_table.get(context.writer, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return []
     executions, _ = unfinished.in_flight(context, job_key, job_row)

@@ -12,6 +12,7 @@ from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
 from raftsched.store.records import trace_rows
@@ -68,7 +69,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
     declarations.on_jobs_removed(context, jobs, last_rows)
     context.catalog.marks.note_reference_dropped()
-    _delete_ranges(context, context.tables.jobs, job_keys)
+    job_table.delete(context.writer, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
     _remove_prefixed(context, context.tables.payloads, job_keys)
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
@@ -109,22 +110,6 @@ def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
 def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     job_names.free(context.writer, namespace, rows.job_name(job_row), job_key)
-
-
-def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
-    """Deletes existing rows by their ascending keys, with one operation for each run of adjacent rows."""
-    ranges: list[list[bytes]] = []
-    cursor = context.writer.cursor(table)
-    following = b""
-    for key in ascending:
-        if key == following:
-            ranges[-1].append(key)
-        else:
-            ranges.append([key])
-            cursor.set_key(key)
-        following = cursor.key() if cursor.next() else b""
-    for adjacent in ranges:
-        context.writer.delete_adjacent(table, adjacent)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:

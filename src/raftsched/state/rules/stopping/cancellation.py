@@ -18,7 +18,7 @@ from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
 from raftsched.store import keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
@@ -71,7 +71,7 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     # therefore refer to an execution that still exists.
     newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
-    context.writer.put(context.tables.jobs, job_key, value)
+    job_table.put(context.writer, job_key, value)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:

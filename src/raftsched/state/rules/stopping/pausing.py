@@ -15,7 +15,7 @@ from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap_queue, predecessor_runs
 from raftsched.store import keys, rows
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.v1 import event_pb2
 
 _PAUSABLE = (rows.JOB_WAITING, rows.JOB_AWAITING_TICKS, rows.JOB_BLOCKED)
@@ -77,7 +77,7 @@ def set_paused(context: ApplyContext, job_key: bytes, job_row: bytes, note: str)
         if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
         else rows.JOB_PAUSED
     )
-    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=paused))
+    job_table.put(context.writer, job_key, rows.changed_job(job_row, state=paused))
     context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)

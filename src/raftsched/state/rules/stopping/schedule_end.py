@@ -10,6 +10,7 @@ from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.occurrences import catch_up, skipped
 from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import event_pb2, execution_pb2
 
 # The most ticks of the old schedule that fire when it ends. More are due only if firing has stalled, or if a large
@@ -31,7 +32,7 @@ def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: 
 def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Removes a recurring job from its schedule, and sets it to COMPLETED."""
     leave_schedule(context, job_key, job_row)
-    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
 
@@ -46,7 +47,7 @@ def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> byt
             break
         due_entry.remove(context, job_key, job_row)
         fire_singly.fire_job(context, job_key)
-        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+        job_row = job_table.get_all(context.writer, [job_key])[0]
     return job_row
 
 

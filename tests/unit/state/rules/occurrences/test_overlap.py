@@ -8,6 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import LeaseEnded, Replayed
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import (
@@ -47,7 +48,7 @@ def ask(node: Node, job: int, cause: int = TRIGGER, **settings: object) -> overl
     """Requests an unscheduled occurrence, such as a trigger, for the current replicated time."""
     context = node.machine._context
     key = keys.pack_id(job)
-    row = context.writer.get_all(context.tables.jobs, [key])[0]
+    row = job_table.get_all(context.writer, [key])[0]
     return overlap.start(context, key, row, context.now_ms, cause, **settings)  # type: ignore[arg-type]
 
 
@@ -269,10 +270,10 @@ def give_profile_of(node: Node, job: int, other: int) -> None:
     """Gives the job the other job's settings, as UpdateJob would."""
     context = node.machine._context
     key = keys.pack_id(job)
-    row = context.writer.get_all(context.tables.jobs, [key])[0]
-    profile = context.writer.get_all(context.tables.jobs, [keys.pack_id(other)])[0][rows.JOB_PROFILE]
+    row = job_table.get_all(context.writer, [key])[0]
+    profile = job_table.get_all(context.writer, [keys.pack_id(other)])[0][rows.JOB_PROFILE]
     changed = row[:21] + profile + row[25:]
-    context.writer.put(context.tables.jobs, key, changed)
+    job_table.put(context.writer, key, changed)
     overlap.policy_changed(context, key, row, changed)
 
 

@@ -1,0 +1,214 @@
+"""Reads and writes the rows of jobs, each of which may be stored in two parts.
+
+    jobs: job -> the *definition*: the row from created_ms on. Or the whole row, as levels 1 to 3 wrote it.
+    job_heads: (job rounded down to a multiple of PAGE_IDS) -> a *page*: an entry for each job, in order of id.
+        An entry is the last byte of the job's id, and then its *head*: the row up to and including the schedule.
+
+The head is all that Fire needs (job_heads.py). Due jobs often lie far apart, and the narrower their rows are, the more
+of them share a dirty LMDB page. Other code sees whole rows, through this module.
+
+Invariants: a job has an entry exactly if `jobs` has only its definition, and no page is empty. A definition begins with
+a zero byte, as every time does, whereas a whole row begins with a state, which is never zero.
+"""
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, groupby
+
+from raftsched.model import levels
+from raftsched.model.errors import ImpossibleState, StoreCorrupt
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import rows_beyond
+from raftsched.store.environment import Reader, Reads, View, level_of
+from raftsched.store.writer import Writer
+
+# Four full pages fill an LMDB page of 4 KiB. The number divides 256, so an id's last byte identifies it in its page.
+PAGE_IDS = 32
+HEAD_BYTES = rows.JOB_SCHEDULE.stop
+ENTRY_BYTES = 1 + HEAD_BYTES
+
+_Row = tuple[bytes, bytes]
+_ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
+# By a page's length: the format that splits it into heads.
+_HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
+
+
+def get(reader: Reader, job_key: bytes) -> bytes | None:
+    stored = reader.get(reader.tables.jobs, job_key)
+    if stored is None or stored[0]:
+        return stored
+    page = reader.get(reader.tables.job_heads, _page_key(job_key)) or b""
+    start = _head_start(page, job_key)
+    return page[start : start + HEAD_BYTES] + stored
+
+
+def get_many(reads: Reads, job_keys: Iterable[bytes]) -> list[_Row]:
+    """Returns (key, row) for the jobs that exist, in the requested order."""
+    found = reads.get_many(reads.tables.jobs, job_keys)
+    page_key = page = b""
+    for at, (job_key, stored) in enumerate(found):
+        if not stored[0]:
+            if (wanted := _page_key(job_key)) != page_key:
+                page_key, page = wanted, reads.get(reads.tables.job_heads, wanted) or b""
+            start = _head_start(page, job_key)
+            found[at] = job_key, page[start : start + HEAD_BYTES] + stored
+    return found
+
+
+def get_each(reads: Reads, job_keys: Sequence[bytes]) -> list[bytes | None]:
+    """Returns the row of each job, with None for a missing job."""
+    return list(map(dict(get_many(reads, job_keys)).get, job_keys))
+
+
+def get_all(reads: Reads, job_keys: Sequence[bytes]) -> list[bytes]:
+    """Returns the row of each job. Raises ImpossibleState if a job does not exist."""
+    found = get_many(reads, job_keys)
+    if len(found) != len(job_keys):
+        raise ImpossibleState(f"{len(job_keys) - len(found)} jobs are missing that other rows refer to")
+    return [job_row for _, job_row in found]
+
+
+def count(reader: View | Writer) -> int:
+    return reader.entries(reader.tables.jobs)
+
+
+def scan(reads: Reads, first: bytes = b"") -> Iterator[_Row]:
+    """Yields (key, row) in order of id, from the key `first` on. No job may be written while the scan is in use."""
+    cursor = reads.cursor(reads.tables.jobs)
+    return _joined(reads, cursor.iternext() if cursor.set_range(first) else (), backwards=False)
+
+
+def scan_beyond(reads: Reads, job_key: bytes, *, backwards: bool = False) -> Iterator[_Row]:
+    """Like `scan`, for the jobs after this key, or with `backwards` those before it, nearest first."""
+    found = rows_beyond(reads.cursor(reads.tables.jobs), job_key, backwards=backwards)
+    return _joined(reads, found, backwards=backwards)
+
+
+def _joined(reads: Reads, adjacent: Iterable[_Row], *, backwards: bool) -> Iterator[_Row]:
+    """Joins adjacent rows of `jobs` with their heads. Both tables have the same order, so one seek suffices."""
+    heads = None
+    for job_key, stored in adjacent:
+        if stored[0]:
+            yield job_key, stored
+        else:
+            heads = heads or chain.from_iterable(_heads_from(reads, job_key, backwards=backwards))
+            yield job_key, next(heads) + stored
+
+
+def _heads_from(reads: Reads, job_key: bytes, *, backwards: bool) -> Iterator[Sequence[bytes]]:
+    cursor, step = reads.cursor(reads.tables.job_heads), -1 if backwards else 1
+    first: int | None = _head_start(cursor.get(_page_key(job_key)) or b"", job_key) // ENTRY_BYTES
+    for page in cursor.iterprev(keys=False) if backwards else cursor.iternext(keys=False):
+        yield _HEADS[len(page)].unpack(page)[first::step]
+        first = None
+    raise StoreCorrupt("there are more definitions of jobs than heads")
+
+
+def append(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
+    """Stores one or more new jobs, whose ids must be consecutive and above all others."""
+    tables = writer.tables
+    if level_of(writer) < levels.LEVEL_4:
+        writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+        return
+    writer.put_many(tables.jobs, job_keys, [job_row[HEAD_BYTES:] for job_row in job_rows], append=True)
+    entries = bytearray(b"\0" + b"\0".join([job_row[:HEAD_BYTES] for job_row in job_rows]))
+    entries[::ENTRY_BYTES] = b"".join(job_keys)[keys.ID_BYTES - 1 :: keys.ID_BYTES]
+    starts = range(-(job_keys[0][-1] % PAGE_IDS), len(job_keys), PAGE_IDS)
+    page_keys = [_page_key(job_keys[max(0, start)]) for start in starts]
+    pages = [bytes(entries[max(0, start) * ENTRY_BYTES : (start + PAGE_IDS) * ENTRY_BYTES]) for start in starts]
+    if begun := writer.get(tables.job_heads, page_keys[0]):
+        # The page is deleted and appended again, because only appending leaves LMDB's pages full when it splits them.
+        writer.delete(tables.job_heads, page_keys[0])
+        pages[0] = begun + pages[0]
+    writer.put_many(tables.job_heads, page_keys, pages, append=True)
+
+
+def put(writer: Writer, job_key: bytes, job_row: bytes) -> None:
+    """Replaces the row of an existing job."""
+    stored = writer.get(writer.tables.jobs, job_key)
+    if stored is None or stored[0]:
+        writer.put(writer.tables.jobs, job_key, job_row)
+        return
+    if stored != job_row[HEAD_BYTES:]:
+        writer.put(writer.tables.jobs, job_key, job_row[HEAD_BYTES:])
+    _put_in_page(writer, _page_key(job_key), [(job_key, job_row)])
+
+
+def put_heads(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
+    """Replaces the rows of existing jobs whose definitions have not changed."""
+    if level_of(writer) < levels.LEVEL_4:
+        writer.put_many(writer.tables.jobs, job_keys, job_rows)
+        return
+    for page_key, jobs in groupby(zip(job_keys, job_rows, strict=True), lambda job: _page_key(job[0])):
+        _put_in_page(writer, page_key, jobs)
+
+
+def _put_in_page(writer: Writer, page_key: bytes, jobs: Iterable[_Row]) -> None:
+    table = writer.tables.job_heads
+    page, changes = bytearray(writer.get(table, page_key) or b""), []
+    last_bytes = page[::ENTRY_BYTES]
+    for job_key, job_row in jobs:
+        if (at := last_bytes.find(job_key[-1])) < 0:
+            writer.put(writer.tables.jobs, job_key, job_row)
+        else:
+            page[at * ENTRY_BYTES + 1 : (at + 1) * ENTRY_BYTES] = head = job_row[:HEAD_BYTES]
+            changes.append(job_key + head)
+    if changes:
+        writer.note(table, b"".join(changes))
+        writer.put_noted(table, page_key, bytes(page))
+        # Commands limit their work by this count, so each job counts as a row.
+        writer.written_rows += len(changes) - 1
+
+
+def split(writer: Writer, job_keys: Sequence[bytes]) -> None:
+    """Moves the heads of jobs that are stored as whole rows into pages. The keys must ascend."""
+    tables = writer.tables
+    job_rows = writer.get_all(tables.jobs, job_keys)
+    writer.put_many(tables.jobs, job_keys, [job_row[HEAD_BYTES:] for job_row in job_rows])
+    for page_key, jobs in groupby(zip(job_keys, job_rows, strict=True), lambda job: _page_key(job[0])):
+        entries = _entries(writer.get(tables.job_heads, page_key) or b"")
+        entries += [job_key[-1:] + job_row[:HEAD_BYTES] for job_key, job_row in jobs]
+        writer.put(tables.job_heads, page_key, b"".join(sorted(entries)))
+
+
+def delete(writer: Writer, job_keys: Sequence[bytes]) -> None:
+    """Deletes existing jobs. The keys must ascend."""
+    tables = writer.tables
+    for adjacent in _adjacent_runs(writer, job_keys):
+        writer.delete_adjacent(tables.jobs, adjacent)
+    for page_key, its_keys in groupby(job_keys, _page_key):
+        page, gone = writer.get(tables.job_heads, page_key) or b"", {job_key[-1] for job_key in its_keys}
+        if gone.issuperset(page[::ENTRY_BYTES]):
+            writer.delete(tables.job_heads, page_key)
+        else:
+            writer.put(tables.job_heads, page_key, b"".join([one for one in _entries(page) if one[0] not in gone]))
+
+
+def _adjacent_runs(writer: Writer, job_keys: Sequence[bytes]) -> list[list[bytes]]:
+    """Splits ascending keys wherever another job lies between two of them."""
+    if job_keys and keys.unpack_id(job_keys[-1]) - keys.unpack_id(job_keys[0]) < len(job_keys):
+        return [list(job_keys)]
+    runs: list[list[bytes]] = []
+    cursor, following = writer.cursor(writer.tables.jobs), b""
+    for job_key in job_keys:
+        if job_key == following:
+            runs[-1].append(job_key)
+        else:
+            runs.append([job_key])
+            cursor.set_key(job_key)
+        following = cursor.key() if cursor.next() else b""
+    return runs
+
+
+def _page_key(job_key: bytes) -> bytes:
+    return job_key[:-1] + _ROUNDED_DOWN[job_key[-1]]
+
+
+def _entries(page: bytes) -> list[bytes]:
+    return id_columns.split(page, ENTRY_BYTES)
+
+
+def _head_start(page: bytes, job_key: bytes) -> int:
+    if (at := page[::ENTRY_BYTES].find(job_key[-1])) < 0:
+        raise StoreCorrupt(f"job {keys.unpack_id(job_key)} has a definition but no head")
+    return at * ENTRY_BYTES + 1
