@@ -52,11 +52,10 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         payloads=leased.payloads,
         traces=leased.traces,
     )
-    kinds = [*map(leased.kinds.__getitem__, leased.profiles)]
-    index_of = dict(zip(dict.fromkeys(kinds), itertools.count(), strict=False))
+    index_of = dict(zip(dict.fromkeys(leased.kinds), itertools.count(), strict=False))
     batch.MergeFromString(b"".join(index_of))
     if len(index_of) > 1:
-        batch.kind_indexes.extend(map(index_of.__getitem__, kinds))
+        batch.kind_indexes.extend(map(index_of.__getitem__, leased.kinds))
     if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:

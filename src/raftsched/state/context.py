@@ -16,6 +16,7 @@ from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfLevel2, ExecutionsOfLevel3
 from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
+from raftsched.state.earlier.interning import WholeProfileInterner
 from raftsched.state.earlier.names import NameWriterOfLevel1
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
@@ -23,6 +24,7 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
+from raftsched.state.memory.interning import Interner
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
@@ -135,6 +137,7 @@ class ApplyContext:
         self.level = level
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
         self.feed: Feed = feed(self.writer, self.catalog)
+        self.catalog.use_interner(Interner if level >= levels.LEVEL_4 else WholeProfileInterner)
         self.names: NameWriter = names(self.writer)
         self.executions: Executions = executions(self.writer, self.feed)
 

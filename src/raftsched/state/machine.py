@@ -31,7 +31,6 @@ from raftsched.state.commands.rewind.steps import begin_rewind
 from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
-from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
@@ -439,12 +438,5 @@ class Machine:
         return sweep.is_due(self._context)
 
     def profile(self, profile_id: int) -> command_pb2.Profile:
-        """Returns the interned job settings with this id. Thread-safe. Raises ImpossibleState if there are none."""
-        cached = self._context.catalog.cached_profile(profile_id)
-        if cached is not None:
-            return cached.message
-        with self._store.read() as view:
-            value = view.get(view.tables.profiles, keys.pack_small_id(profile_id))
-        if value is None:
-            raise ImpossibleState(f"there is no profile {profile_id}")
-        return decode_profile(profile_id, value).message
+        """Returns the interned job settings with this id. Raises ImpossibleState if there are none."""
+        return self._context.catalog.by_id([profile_id])[0].message

@@ -187,9 +187,9 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # Pairs of an execution's id and its upstreams' outcomes, only for executions of dependent jobs.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
-    # The encoded job settings that the worker needs, by profile id; see Catalog.kinds. They are copied here because the
+    # The encoded job settings of each execution, for the worker; see Catalog.kinds. They are copied here because the
     # profile may be deleted as unused before the block is sent.
-    kinds: Mapping[int, bytes] = field(default_factory=dict)
+    kinds: Sequence[bytes] = ()
     traces: Sequence[worker_pb2.TraceContext] = ()
     # The last progress that an earlier attempt reported, by execution id.
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)

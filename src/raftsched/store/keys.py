@@ -198,11 +198,18 @@ TENANT = 3
 HANDLER = 4
 # The text of a concurrency key is its namespace, a zero byte and the key.
 CONCURRENCY_KEY = 5
+# The settings that profiles share are interned like a name, from level 4 on; see jobs/profile_rows.py.
+SETTINGS = 6
 MAX_INTERNED_BYTES = MAX_KEY_BYTES - 1
 
 
 def interned(kind: int, text: str) -> bytes:
     return bytes((kind,)) + text.encode()
+
+
+def interned_each(kind: int, values: Iterable[bytes]) -> list[bytes]:
+    """Like `interned`, for encoded values. Settings may be too long for a key, so their key has their hash."""
+    return [*map(bytes((kind,)).__add__, map(content, values) if kind == SETTINGS else values)]
 
 
 def interned_text(kind: int, number: int) -> bytes:

@@ -167,10 +167,6 @@ RETENTION = struct.Struct(">QB")
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
-# profiles: profile -> namespace u32, queue u32, tenant u32, handler u32, concurrency key u32 (interned; 0: no key),
-#   serialized internal.v1.Profile
-PROFILE = struct.Struct(">IIIII")
-
 # schedules: schedule -> number of jobs that use it and are not cancelled u64, serialized internal.v1.Schedule
 SCHEDULE = struct.Struct(">Q")
 

@@ -12,7 +12,8 @@ from raftsched.model.tick_search import TickSearch
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import fire, restamp, retention, update
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory import catalog, tick_versions
+from raftsched.state.memory import profiles, tick_versions
+from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.state.rules.dependencies import instances
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.due_index.due import Taken
@@ -190,7 +191,7 @@ SCHEDULE_MUTANTS = (
     Mutant(
         "fires at the start of its jitter window",
         "a job with a jitter around its times fires before it is due",
-        _patched(catalog, "job_jitter_ms", _begin_of_window),
+        _patched(profiles, "job_jitter_ms", _begin_of_window),
         "because of its jitter",
         (),
         client_pause_s=(0.05, 0.4),
@@ -223,7 +224,7 @@ SCHEDULE_MUTANTS = (
     Mutant(
         "sweeps a profile in use",
         "interning notifies a running sweep",
-        _patched(catalog.Catalog, "keep_profile", lambda _catalog, _key: None),
+        _patched(SweepMarks, "keep_profiles", lambda _marks, _numbers: None),
         ("unknown profile", "there is no profile", "profiles in use were removed", "is missing"),
         (),
         client_pause_s=(0.05, 0.3),

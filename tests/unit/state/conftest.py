@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.model import levels
-from raftsched.state.memory import catalog
+from raftsched.state.memory import profiles
 from raftsched.state.rules.firing import fire_batch
 from raftsched.state.rules.firing.fire_batch import Batch
 from tests.unit.state.support.machines import Node
@@ -34,9 +34,9 @@ def node(tmp_path: Path, node_level: int) -> Iterator[Node]:
 def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Runs a test twice: with the usual choice of path, and with every job sent through `fire_singly`."""
     if request.param == "singly":
-        usual = catalog.decode_profile
+        usual = profiles.decode_profile
         monkeypatch.setattr(
-            catalog, "decode_profile", lambda *row, **how: replace(usual(*row, **how), fires_in_batches=False)
+            profiles, "decode_profile", lambda *row, **how: replace(usual(*row, **how), fires_in_batches=False)
         )
         monkeypatch.setattr(fire_batch, "needs_decision", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError, StoreCorrupt
+from raftsched.state.queries.jobs import get_profile
 from raftsched.state.results import Rejected
 from raftsched.store import id_columns, keys
 from tests.unit.state.support.machines import (
@@ -209,7 +210,12 @@ def test_a_profile_can_be_read_from_another_thread(node: Node) -> None:
     node.machine.commit()
     node.reopen()
     found = []
-    thread = threading.Thread(target=lambda: found.append(node.machine.profile(number).handler))
+
+    def read() -> None:
+        with node.machine._store.read() as view:
+            found.append(get_profile(view, keys.pack_small_id(number)).handler)
+
+    thread = threading.Thread(target=read)
     thread.start()
     thread.join()
     assert found == ["h1"]

@@ -12,7 +12,8 @@ from typing import Any
 from raftsched.api.jobs.messages import optional_timestamp
 from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
 from raftsched.state.machine import Machine
-from raftsched.state.memory.catalog import Profile, decode_profile
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.scheduler.queues import QueueStats
@@ -52,9 +53,7 @@ class ExplainContext:
         return f"{self.at(time_ms)}, in {rough_span(time_ms - self.now_ms)}"
 
     def profile(self, number: int) -> Profile:
-        value = self.view.get(self.view.tables.profiles, keys.pack_small_id(number))
-        assert value is not None, "a row names an unknown profile"
-        return decode_profile(number, value, by_namespace=self.machine.catalog.by_namespace)
+        return read_profile(self.view, keys.pack_small_id(number), by_namespace=self.machine.catalog.by_namespace)
 
     def extra(self, job: int, kind: int) -> int:
         """Returns the number in one of a job's extras (optional values stored outside its row), or 0 if it

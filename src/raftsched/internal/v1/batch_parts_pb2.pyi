@@ -41,3 +41,11 @@ class JobParts(_message.Message):
     dependencies: bytes
     delay: bytes
     def __init__(self, name: _Optional[str] = ..., payload: _Optional[bytes] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., concurrency_key: _Optional[str] = ..., run_at: _Optional[bytes] = ..., cron: _Optional[bytes] = ..., interval: _Optional[bytes] = ..., dependencies: _Optional[bytes] = ..., delay: _Optional[bytes] = ...) -> None: ...
+
+class ProfileParts(_message.Message):
+    __slots__ = ("tenant", "concurrency_key")
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    CONCURRENCY_KEY_FIELD_NUMBER: _ClassVar[int]
+    tenant: str
+    concurrency_key: str
+    def __init__(self, tenant: _Optional[str] = ..., concurrency_key: _Optional[str] = ...) -> None: ...

@@ -6,7 +6,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.creation.checks import (
     Profiles,
@@ -61,8 +60,8 @@ def apply_create_jobs(
 
     interned = intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
-    if any(profile.early_ms for profile in interned.values()):
-        _record_early_jitter(context, jobs, interned, schedules)
+    if any(profile.jitter_around for profile in profiles):
+        _record_early_jitter(context, jobs, profiles, schedules)
     first = write_jobs(context, jobs, interned, schedules)
     if plan is not None:
         new_edges.write(context, plan, first)
@@ -90,11 +89,11 @@ def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: P
 def _record_early_jitter(
     context: ApplyContext,
     jobs: JobColumns,
-    profiles: dict[int, Profile],
+    profiles: Profiles,
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
     """Records how long before a tick jitter may fire each schedule's jobs, so that the ticks are computed in time."""
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
-        if pending is not None:
-            context.ticks.note_early(pending.schedule, profiles[at].early_ms)
+        if pending is not None and profiles[at].jitter_around:
+            context.ticks.note_early(pending.schedule, profiles[at].jitter_ms)

@@ -197,7 +197,7 @@ def grant(context: ApplyContext, session: int, taken: ExecutionBatch) -> Leased:
         scheduled_for_ms=tuple(taken["scheduled_for_ms"].tolist()),
         attempts=(taken["failures"] + 1).tolist(),
         profiles=profiles,
-        kinds=context.catalog.kinds(dict.fromkeys(profiles)),
+        kinds=context.catalog.kinds(taken["profile"]),
         traces=traces.of_block(context, taken),
         progress=notes.progress_of(context, executions),
         payloads=_payloads(context, taken) if np.count_nonzero(taken.payload_bytes) else (),

@@ -22,7 +22,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.scheduler.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.meta.sweep_rows import PROFILE, SCHEDULE, SweepRow
@@ -34,8 +34,6 @@ _BYTES_PER_UNIT = 2_048
 # The units of work that checking and removing one interned row costs.
 _REMOVAL = 10
 _ANY_KEY = (b"\x00", b"\xff" * keys.ID_BYTES)
-# The kinds of name that a profile refers to, in the order in which its row (rows.PROFILE) stores their ids.
-_NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY)
 _LIMIT_SLOTS = {keys.QUEUE: queue_slot, keys.TENANT: tenant_slot, keys.HANDLER: handler_slot}
 # List calls filter by these kinds of name. Removed names are remembered, so that a call can distinguish a name that is
 # no longer used from a typo.
@@ -185,16 +183,16 @@ def _mark_leases(context: ApplyContext, found: list[_Row], _step: _Step) -> None
 
 
 def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> None:
-    """Removes the unmarked profiles, and marks the names that the remaining profiles use."""
+    """Removes the unmarked profiles, and marks the names and settings that the remaining profiles use."""
     catalog = context.catalog
     names = []
     for key, value in found:
         if catalog.marks.has(PROFILE, keys.unpack_small_id(key)):
-            names.append(rows.PROFILE.unpack_from(value))
+            names.append(profile_rows.references(context.writer, value))
         else:
             catalog.remove_profile(key, value)
             step.removed += 1
-    for column, kind in enumerate(_NAME_KINDS):
+    for column, kind in enumerate(profile_rows.REFERENCE_KINDS):
         catalog.marks.keep(kind, {numbers[column] for numbers in names})
 
 
@@ -227,13 +225,12 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
         has_limit = kind in _LIMIT_SLOTS and context.limits.find(_LIMIT_SLOTS[kind](number)) is not None
         if has_limit or context.catalog.marks.has(kind, number):
             continue
-        name = value.decode()
-        context.catalog.remove_name(kind, number, name)
+        context.catalog.remove_name(kind, number, value)
         step.removed += 1
         if kind in _FILTER_KINDS:
-            removed_names.append(keys.interned(kind, name))
+            removed_names.append(keys.interned(kind, value.decode()))
         if kind == keys.QUEUE:
-            queues.append(name)
+            queues.append(value.decode())
     if queues:
         context.queues.forget(queues)
         context.ready.forget_queues(queues)

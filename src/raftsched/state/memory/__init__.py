@@ -4,6 +4,7 @@ Each view is rebuilt from the store when a node starts, and commands update it t
 thread. The views for leasing are in `state/scheduler/`.
 
 * Interned settings, schedules and names: `catalog`. The marks of the sweep that removes unused ones: `sweep_marks`.
+  The catalog writes through `interning`, and reads through `profile_cache`: one of `profiles`, or `profile_columns`.
 * The coming ticks of cron schedules: `ticks`. The tick tables that are out of date: `tick_versions`.
 * The log of events that clients can follow: `feed`. Rejected commands: `refusals`.
 * The queued work that follows from job dependencies, such as notifying downstreams: `dependency_queue`.

@@ -130,7 +130,8 @@ class Feed:
 
     def jobs(self, event_type: int, job_keys: Sequence[bytes], job_rows: Iterable[bytes]) -> None:
         groups: defaultdict[Source, list[bytes]] = defaultdict(list)
-        profiles = self._catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in job_rows])
+        profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
+        profiles = self._catalog.columns(profile_ids).settings()
         for profile, job_key in zip(profiles, job_keys, strict=True):
             groups[profile.source].append(job_key)
         for source, group in groups.items():

@@ -1,32 +1,25 @@
 """The settings of many jobs or executions as arrays, so that a command needs no `Profile` object for each."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, fields
+from operator import attrgetter
 
 import numpy as np
 
+from raftsched.state.memory import profiles
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Records
+from raftsched.store.jobs import profile_rows
 from raftsched.store.records.feed_rows import Source
 
-# The cached columns of one profile. Names are interned ids, and concurrency key 0 means none. `traits` is a position in
-# this node's list of traits, so it must not influence anything that is stored.
-PROFILE_COLUMNS = np.dtype(
-    [
-        (name, np.uint32)
-        for name in (
-            "traits",
-            "namespace",
-            "queue",
-            "priority",
-            "tenant",
-            "handler",
-            "concurrency_key",
-            "concurrency_limit",
-        )
-    ]
-)
+# The cached columns of one profile. `settings` is a position in this node's SettingsTable, so it must not influence
+# anything that is stored. The others are interned ids, and concurrency key 0 means none.
+PROFILE_COLUMNS = np.dtype([("concurrency_key", np.uint32), ("tenant", np.uint32), ("settings", np.uint32)])
+# The fields of `Profile` that SettingsTable has as arrays.
+SETTINGS_COLUMNS = ("namespace", "queue", "priority", "handler", "concurrency_limit")
+# Up to this many items, Python counts faster than NumPy.
+_FEW_ITEMS = 128
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -49,34 +42,96 @@ class Traits:
     depends: bool
 
 
+_trait_values = attrgetter(*(field.name for field in fields(Traits)))
+
+
+class SettingsTable:
+    """The distinct settings that this node has decoded, numbered in the order in which it met them.
+
+    Invariant: it only grows, so a number stays valid. `decoded` and each of `columns` have one item for each number.
+    """
+
+    def __init__(self) -> None:
+        # Each of the settings as a profile with id 0, no tenant and no concurrency key.
+        self.decoded: list[profiles.Profile] = []
+        # The column "traits" has positions in `traits`.
+        self.columns = {name: arrays.Growing(arrays.ints([])) for name in ("traits", *SETTINGS_COLUMNS)}
+        self.traits: list[Traits] = []
+        self._numbers: dict[bytes, int] = {}
+        self._traits_numbers: dict[tuple[object, ...], int] = {}
+
+    def number(self, settings_row: bytes) -> int:
+        """Returns the number of these settings, and decodes them if they are new."""
+        if settings_row not in self._numbers:
+            serialized = settings_row[profile_rows.SETTINGS.size :]
+            settings = profiles.decode_profile(0, profile_rows.StoredProfile(settings_row, 0, 0, serialized))
+            traits = self._traits_numbers.setdefault(values := _trait_values(settings), len(self.traits))
+            if traits == len(self.traits):
+                self.traits.append(Traits(*values))
+            for name, column in self.columns.items():
+                column.extend(arrays.ints([traits if name == "traits" else getattr(settings, name)]))
+            self._numbers[settings_row] = len(self.decoded)
+            self.decoded.append(settings)
+        return self._numbers[settings_row]
+
+
 class ProfileColumns:
     """The profiles of a batch, with one item for each of its jobs or executions. `Catalog.columns` builds it.
 
-    `columns["tenant"]` is one field of PROFILE_COLUMNS, as 64-bit integers. All other settings are in the traits.
+    `columns["tenant"]` is one of PROFILE_COLUMNS or SETTINGS_COLUMNS, as a new array of 64-bit integers. All other
+    settings are in the traits.
     """
 
-    def __init__(self, records: Records, all_traits: Sequence[Traits]) -> None:
+    def __init__(self, records: Records, table: SettingsTable) -> None:
         self._records = records
-        self._all_traits = all_traits
-        self._numbers = Counter(records["traits"].tolist())
-        # The distinct traits in order of first appearance, each with its number of items.
-        self.counts: Mapping[Traits, int] = {all_traits[number]: count for number, count in self._numbers.items()}
+        self._table = table
+        self._settings = records["settings"].astype(np.int64)
+        # Caches `counts`, and has the numbers of its keys.
+        self._counts: Mapping[Traits, int] | None = None
+        self._traits_numbers: list[int] = []
 
     def __len__(self) -> int:
         return len(self._records)
 
     def __getitem__(self, field: str) -> Ints:
-        found: Ints = self._records[field].astype(np.int64)
+        shared = self._table.columns.get(field)
+        found: Ints = self._records[field].astype(np.int64) if shared is None else shared.values[self._settings]
         return found
 
+    @property
+    def counts(self) -> Mapping[Traits, int]:
+        """The distinct traits in order of first appearance, each with its number of items."""
+        if self._counts is None:
+            by_number = _counts_in_order(self["traits"])
+            self._traits_numbers = [*by_number]
+            self._counts = {self._table.traits[number]: count for number, count in by_number.items()}
+        return self._counts
+
     def take(self, positions: Ints) -> "ProfileColumns":
-        return ProfileColumns(self._records.take(positions), self._all_traits)
+        return ProfileColumns(self._records.take(positions), self._table)
 
     def each(self, value_of: Callable[[Traits], int]) -> Ints:
         """Returns `value_of` the traits of each item. It is called once for each key of `counts`, in that order."""
         values = arrays.ints([value_of(traits) for traits in self.counts])
         if len(values) == 1:
             return values.repeat(len(self))
-        by_number = np.empty(len(self._all_traits), np.int64)
-        by_number[list(self._numbers)] = values
+        by_number = np.empty(len(self._table.traits), np.int64)
+        by_number[self._traits_numbers] = values
         return by_number[self["traits"]]
+
+    def settings(self) -> list[profiles.Profile]:
+        """Returns each item's shared settings, as a profile without id, tenant, concurrency key or valid lane."""
+        return [*map(self._table.decoded.__getitem__, self._settings.tolist())]
+
+
+def _counts_in_order(numbers: Ints) -> Mapping[int, int]:
+    """Returns how often each of these small numbers occurs, in order of first appearance."""
+    if len(numbers) == 1:
+        return {numbers.item(): 1}
+    if len(numbers) <= _FEW_ITEMS:
+        return Counter(numbers.tolist())
+    counts = np.bincount(numbers)
+    firsts = np.full(len(counts), len(numbers), np.int64)
+    np.minimum.at(firsts, numbers, arrays.id_range(0, len(numbers)))
+    distinct = numbers[np.sort(firsts[counts > 0])]
+    return dict(zip(distinct.tolist(), counts[distinct].tolist(), strict=True))

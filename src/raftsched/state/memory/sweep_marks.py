@@ -68,6 +68,10 @@ class SweepMarks:
             value = self._bits[kind, group].to_bytes(IDS_PER_ROW // 8)
             self._writer.put(self._meta, sweep_rows.marks_key(kind, group), value)
 
+    def keep_profiles(self, numbers: Iterable[int]) -> None:
+        """Marks the profiles to which a command adds references."""
+        self.keep(sweep_rows.PROFILE, numbers)
+
     def note_reference_dropped(self) -> None:
         """Requests another sweep. Call it when a row stops referring to a profile, a schedule or a name."""
         if self.is_swept:

@@ -11,12 +11,12 @@ from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, predecessors, retirement_flags
+from raftsched.store.jobs import job_table, predecessors, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.dependency_rows import WAIT_RECURRING, Wait
 from raftsched.store.jobs.etag import etag_of
@@ -132,12 +132,12 @@ def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
 
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """Returns the profile with this key. The message is cached and shared, so callers must not change it."""
-    return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
+    return _decoded_profile(profile_rows.read(view, profile).serialized)
 
 
 def lane_of(view: View, profile: bytes) -> bytes:
     """Returns the lane of the profile with this key, without a split by namespace."""
-    return decode_profile(keys.unpack_small_id(profile), _profile_row(view, profile)).lane
+    return read_profile(view, profile).lane
 
 
 def jitter_of(job: int, profile: command_pb2.Profile) -> int:
@@ -206,13 +206,6 @@ def _completed_paused_ms(view: View, job: int) -> int:
     return int.from_bytes(
         view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_COMPLETED_PAUSE)) or b""
     )
-
-
-def _profile_row(view: View, profile: bytes) -> bytes:
-    row = view.get(view.tables.profiles, profile)
-    if row is None:
-        raise StoreCorrupt(f"profile {keys.unpack_small_id(profile)} is missing")
-    return row
 
 
 @lru_cache(maxsize=4_096)

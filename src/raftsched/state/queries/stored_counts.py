@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.profiles import read_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
@@ -52,13 +52,12 @@ def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[Watc
 def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
     ((_, job_row),) = job_table.get_many(view, [job_key])
     job = rows.JobRow.unpack(job_row)
-    ((_, profile),) = view.get_many(view.tables.profiles, [job_row[rows.JOB_PROFILE]])
     success_ms, awaited_ms = keys.unpack_pair(times)
     next_ms = job.scheduled_for_ms if job.state == rows.JOB_WAITING else 0
     # `awaited_ms` is the stored scheduled time of the run whose success the job awaits. If the clock has been set back
     # since it was stored, the job's next run may be earlier, and that run is then awaited instead.
     awaited_ms = min(filter(None, (awaited_ms, next_ms)), default=0)
-    namespace = decode_profile(job.profile, profile).message.namespace
+    namespace = read_profile(view, job_row[rows.JOB_PROFILE]).source.namespace
     return WatchedJob(keys.unpack_id(job_key), namespace, job.name, success_ms, next_ms, awaited_ms)
 
 

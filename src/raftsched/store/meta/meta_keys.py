@@ -113,7 +113,7 @@ def meta_sole_lane(queue: int) -> bytes:
 
 
 def meta_interned(kind: int) -> bytes:
-    """Returns the key of the highest id (u32) given to a name of this kind: keys.HANDLER or keys.CONCURRENCY_KEY."""
+    """Returns the key of the highest id (u32) given to a name of this kind, unless StateRow has that id."""
     return b"interned" + bytes((kind,))
 
 

@@ -54,10 +54,8 @@ def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[t
     api.core.now_ms += after_s * 1000
     ran = []
     while (leased := lease(api)).executions:
-        for execution, profile, time_ms in zip(
-            leased.executions, leased.profiles, leased.scheduled_for_ms, strict=True
-        ):
-            handler = worker_pb2.LeaseBatch.FromString(leased.kinds[profile]).kinds[0].handler
+        for execution, kind, time_ms in zip(leased.executions, leased.kinds, leased.scheduled_for_ms, strict=True):
+            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
             ran.append((handler, (time_ms - START_MS) // 1000))
             (api.core.fail if handler in failing else api.core.succeed)(replace(leased, executions=[execution]))
     api.core.machine.commit()

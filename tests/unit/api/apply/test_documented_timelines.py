@@ -24,10 +24,10 @@ class Timeline:
         if finish is not None:
             self._api.core.succeed(self._running.pop(finish))
         leased, started = lease(self._api), []
-        for execution, job, profile, tick_ms in zip(
-            leased.executions, leased.jobs, leased.profiles, leased.scheduled_for_ms, strict=True
+        for execution, job, kind, tick_ms in zip(
+            leased.executions, leased.jobs, leased.kinds, leased.scheduled_for_ms, strict=True
         ):
-            handler = worker_pb2.LeaseBatch.FromString(leased.kinds[profile]).kinds[0].handler
+            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
             started.append(f"{handler}#{job} 08:{(tick_ms - START_MS) // 60_000}")
             self._running[started[-1]] = replace(leased, executions=[execution])
         self._api.core.machine.commit()

@@ -37,8 +37,8 @@ class Worker:
 
     def _take(self) -> None:
         leased = lease(self._api)
-        for execution, profile in zip(leased.executions, leased.profiles, strict=True):
-            handler = worker_pb2.LeaseBatch.FromString(leased.kinds[profile]).kinds[0].handler
+        for execution, kind in zip(leased.executions, leased.kinds, strict=True):
+            handler = worker_pb2.LeaseBatch.FromString(kind).kinds[0].handler
             self._running.append((handler, replace(leased, executions=[execution])))
             self.log.append(("start", handler))
 

@@ -12,7 +12,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.memory import catalog
+from raftsched.state.memory import profile_cache
 from raftsched.state.results import Acknowledged, Leased
 from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
@@ -247,7 +247,7 @@ def test_equal_traits_stay_one_object_when_a_commit_trims_the_catalog(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An Ack that spans several Traits objects looks up each execution's Traits among those counted for its lease."""
-    monkeypatch.setattr(catalog, "CACHED_PROFILES", 0)
+    monkeypatch.setattr(profile_cache, "CACHED_PROFILES", 0)
     session = node.open_session()
     create_mixed(node, 50)
     node.fire(50)

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from raftsched.store import keys, rows
+from raftsched.store.jobs import profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.meta import meta_keys, sweep_rows
 from raftsched.store.queues.limit_rows import LimitRow
@@ -10,7 +11,7 @@ from raftsched.v1 import limit_pb2
 
 Table = Callable[[str], list[tuple[bytes, bytes]]]
 
-_NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY)
+_NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY, keys.SETTINGS)
 _KIND_OF_SCOPE = {
     limit_pb2.LIMIT_SCOPE_QUEUE: keys.QUEUE,
     limit_pb2.LIMIT_SCOPE_TENANT: keys.TENANT,
@@ -63,6 +64,14 @@ def _profiles_of_occurrences(table: Table) -> set[int]:
 
 def _used_names(table: Table) -> set[tuple[int, int]]:
     used = {(_KIND_OF_SCOPE[key[0]], LimitRow.unpack(value).id) for key, value in table("limits")}
+    interned = dict(table("interned"))
     for _, value in table("profiles"):
-        used.update(zip(_NAME_KINDS, rows.PROFILE.unpack_from(value), strict=True))
+        if profile_rows.is_narrow(value):
+            key, tenant, settings = profile_rows.NARROW.unpack(value)
+            settings_row = interned.get(keys.interned_text(keys.SETTINGS, settings))
+            assert settings_row, f"settings in use were removed: {settings}"
+            namespace, queue, handler = profile_rows.SETTINGS.unpack_from(settings_row)
+            used.update(zip(_NAME_KINDS, (namespace, queue, tenant, handler, key, settings), strict=True))
+        else:
+            used.update(zip(_NAME_KINDS, profile_rows.WHOLE.unpack_from(value), strict=False))
     return used - {(keys.CONCURRENCY_KEY, 0)}

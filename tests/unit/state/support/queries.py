@@ -9,6 +9,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.environment import Store
+from raftsched.store.jobs import profile_rows
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
@@ -40,7 +41,7 @@ class Rows:
 
     def add_profile(self, *, namespace: str = "default", queue: str = "default", handler: str = "h") -> int:
         self.profiles += 1
-        head = rows.PROFILE.pack(
+        head = profile_rows.WHOLE.pack(
             self.add_name(keys.NAMESPACE, namespace),
             self.add_name(keys.QUEUE, queue),
             self.add_name(keys.TENANT, ""),

@@ -3,7 +3,7 @@
 from collections import Counter
 
 from raftsched.state.machine import Machine
-from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries import stored_counts
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -17,7 +17,7 @@ def check_stored_counts(machine: Machine) -> None:
         return
     jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in job_table.scan(view)}
     assert stored_counts.by_namespace(view, PAUSED_COUNT) == Counter(
-        decode_profile(job.profile, view.get(tables.profiles, keys.pack_small_id(job.profile))).message.namespace
+        read_profile(view, keys.pack_small_id(job.profile)).message.namespace
         for job in jobs.values()
         if job.state in rows.PAUSED_STATES
     )

@@ -19,7 +19,7 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.occurrences import calendars
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, retirement_flags
+from raftsched.store.jobs import job_table, profile_rows, retirement_flags
 from raftsched.store.jobs import names as job_names
 from raftsched.v1 import job_pb2
 
@@ -55,24 +55,22 @@ def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
 def _valid_profile(data: bytes) -> command_pb2.Profile:
     """Validates one serialized profile. Raises InvalidField, whose field is a suffix such as ".tenant", or empty."""
     try:
-        profile = command_pb2.Profile.FromString(data)
+        settings, tenant, key = profile_rows.split(data)
+        profile = _valid_common(settings)
     except DecodeError:
         raise InvalidField("is not a serialized Profile message (a job's settings)", field="") from None
-    tenant, key = profile.tenant, profile.concurrency_key
-    profile.tenant = profile.concurrency_key = ""
-    common = _valid_common(profile.SerializeToString())
-    if len(tenant.encode()) > keys.MAX_INTERNED_BYTES:
+    if len(tenant) > keys.MAX_INTERNED_BYTES:
         raise InvalidField(f"must be at most {keys.MAX_INTERNED_BYTES} bytes in UTF-8", field=".tenant")
     # The concurrency key is stored as one string with the namespace and a separator byte, and the limit applies to that
     # string.
-    if len(f"{profile.namespace}{key}".encode()) >= keys.MAX_INTERNED_BYTES:
+    if len(profile.namespace.encode()) + len(key) >= keys.MAX_INTERNED_BYTES:
         raise InvalidField(
             f"must be at most {keys.MAX_INTERNED_BYTES - 1} bytes in UTF-8, together with the namespace",
             field=".concurrency_key",
         )
     if bool(key) != bool(profile.concurrency_limit):
         raise InvalidField("must be set together with concurrency_limit", field=".concurrency_key")
-    return common
+    return profile
 
 
 # Very many profiles differ only in tenant and concurrency key.

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.memory.catalog import Schedule
 from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.metrics import stored_counts
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
@@ -40,13 +40,14 @@ def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_
     return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 
-def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> dict[int, Profile]:
-    """Interns the profiles that the jobs use, and returns them by their position in the command."""
+def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> list[int]:
+    """Interns the profiles that the jobs use, and returns the id of each job's profile."""
     used = sorted(set(jobs.profiles))
     serialized = [*map(command.profiles[:].__getitem__, used)]
     distinct = [*dict.fromkeys(serialized)]
     interned = dict(zip(distinct, context.catalog.intern_profiles(distinct), strict=True))
-    return dict(zip(used, map(interned.__getitem__, serialized), strict=True))
+    by_position = dict(zip(used, map(interned.__getitem__, serialized), strict=True))
+    return [*map(by_position.__getitem__, jobs.profiles)]
 
 
 def intern_schedules(
@@ -74,7 +75,7 @@ def intern_schedules(
 def write_jobs(
     context: ApplyContext,
     jobs: JobColumns,
-    profiles: dict[int, Profile],
+    profile_ids: list[int],
     schedules: list[InternedSchedule | None],
 ) -> int:
     """Writes the rows of all jobs, and returns the id of the first. The jobs get consecutive ids."""
@@ -87,9 +88,9 @@ def write_jobs(
     awaiting_ticks: list[bytes] = []
     pack = rows.JOB.pack
     names = map(str.encode, jobs.names)
-    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, names, jobs.payloads, jobs.labels, strict=True)
-    for number, (at, schedule, due_ms, name, payload, labels) in enumerate(fields, first):
-        profile = profiles[at]
+    settings = context.catalog.columns(arrays.ints(profile_ids)).settings()
+    fields = zip(profile_ids, settings, jobs.schedules, jobs.due_ms, names, jobs.payloads, jobs.labels, strict=True)
+    for number, (profile_id, profile, schedule, due_ms, name, payload, labels) in enumerate(fields, first):
         pending = schedules[schedule - 1] if schedule else None
         scheduled_for_ms, state = due_ms, rows.JOB_WAITING
         if pending is not None and not pending.schedule.every_ms:
@@ -105,7 +106,7 @@ def write_jobs(
             numbers.append(number)
             times_ms.append(profile.due_ms(number, scheduled_for_ms) if profile.jitter_ms else scheduled_for_ms)
         schedule_id = pending.schedule.id if pending is not None else 0
-        head = pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, len(name))
+        head = pack(state, 0, scheduled_for_ms, len(payload), profile_id, schedule_id, now_ms, 0, len(name))
         job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
     job_keys = id_columns.pack_id_range(first, len(job_rows))

@@ -32,7 +32,7 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     # field is serialized separately: one field has the same encoding in every protobuf version, but a whole message may
     # not.
     serialized = (
-        context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
+        own.serialized
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
         + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()

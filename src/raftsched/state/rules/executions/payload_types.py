@@ -55,4 +55,4 @@ def serialized_with(context: ApplyContext, profile_key: bytes, content_type: str
 
 
 def _stored(context: ApplyContext, profile_key: bytes) -> bytes:
-    return context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
+    return context.catalog.profile(profile_key).serialized

@@ -1,0 +1,147 @@
+"""Gives ids to new names, settings and profiles, and writes their rows."""
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from itertools import compress, filterfalse
+from typing import Protocol
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.memory.sweep_marks import SweepMarks
+from raftsched.store import keys
+from raftsched.store.jobs import profile_rows
+from raftsched.store.meta import meta_keys, meta_rows
+from raftsched.store.writer import Writer
+
+# The fields of StateRow that have the newest id of a kind of name. Other kinds have a row in `meta`.
+_COUNTERS = {keys.NAMESPACE: "namespaces", keys.QUEUE: "queues", keys.TENANT: "tenants"}
+# An id that no value gets.
+_UNKNOWN = (1 << 32) - 1
+
+# Returns the ids of some values of one kind.
+_IdsOf = Callable[[int, Sequence[bytes]], list[int]]
+
+
+class Listener(Protocol):
+    """Keeps the stored summaries of all profiles up to date."""
+
+    def note_retention(self, message: command_pb2.Profile) -> None: ...
+
+    def note_lanes(self, queue: int, profile_ids: Sequence[int]) -> None: ...
+
+
+class Interner:
+    """Interns for the catalog. It caches nothing. state/earlier/ has a subclass for levels 1 to 3.
+
+    Invariant: while a sweep is in progress, every id that interning returns is marked, so the sweep keeps it.
+    """
+
+    def __init__(self, writer: Writer, state: meta_rows.StateRow, marks: SweepMarks, listener: Listener) -> None:
+        self._writer = writer
+        self._tables = writer.tables
+        self._state = state
+        self._marks = marks
+        self._listener = listener
+
+    def name(self, kind: int, text: str) -> int:
+        """Returns the id of a namespace, queue, tenant, handler or concurrency key, and interns it if it is new."""
+        key = keys.interned(kind, text)
+        known = self._writer.get(self._tables.interned, key)
+        if known is not None:
+            number = keys.unpack_small_id(known)
+        else:
+            number = self._new_ids(kind, 1).start
+            self._writer.put(self._tables.interned, key, keys.pack_small_id(number))
+            self._writer.put(self._tables.interned, keys.interned_text(kind, number), text.encode())
+        self._marks.keep(kind, (number,))
+        return number
+
+    def has_profile(self, serialized: bytes) -> bool:
+        id_keys = keys.content(serialized), *self._narrow_rows([serialized], self._find_all)
+        return any(self._writer.get_each(self._tables.profile_ids, id_keys))
+
+    def profiles(self, distinct: Sequence[bytes]) -> list[int]:
+        """Returns the ids of valid serialized profiles, and interns those that are new."""
+        first = self._writer.cursor(self._tables.profiles)
+        if not first.first() or profile_rows.is_narrow(first.value()):
+            numbers = self._narrow_profiles(distinct)
+        else:
+            # A profile from an earlier level keeps its id, so that a job's unchanged settings still compare equal.
+            found = self._writer.get_each(self._tables.profile_ids, map(keys.content, distinct))
+            others = [serialized for serialized, key in zip(distinct, found, strict=True) if key is None]
+            narrow = iter(self._narrow_profiles(others) if others else ())
+            numbers = [int.from_bytes(key) if key else next(narrow) for key in found]
+        self._marks.keep_profiles(numbers)
+        return numbers
+
+    def _narrow_profiles(self, serialized: Sequence[bytes]) -> list[int]:
+        wanted = self._narrow_rows(serialized, self._intern_all)
+        known = dict(self._writer.get_many(self._tables.profile_ids, wanted))
+        if new := [*filterfalse(known.__contains__, dict.fromkeys(wanted))]:
+            numbers = range(self._state.profiles + 1, self._state.profiles + 1 + len(new))
+            self._state.profiles += len(new)
+            profile_keys = [*map(keys.pack_small_id, numbers)]
+            self._writer.put_many(self._tables.profiles, profile_keys, new, append=True)
+            self._writer.put_many(self._tables.profile_ids, new, profile_keys)
+            known.update(zip(new, profile_keys, strict=True))
+            self._announce(numbers, new)
+        return [*map(int.from_bytes, map(known.__getitem__, wanted))]
+
+    def _announce(self, numbers: range, new_rows: Sequence[bytes]) -> None:
+        by_settings: dict[int, list[int]] = {}
+        for number, (_, _, settings) in zip(numbers, map(profile_rows.NARROW.unpack, new_rows), strict=True):
+            by_settings.setdefault(settings, []).append(number)
+        for settings, alike in by_settings.items():
+            settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, settings)
+            _, queue, _ = profile_rows.SETTINGS.unpack_from(settings_row)
+            self._listener.note_retention(command_pb2.Profile.FromString(settings_row[profile_rows.SETTINGS.size :]))
+            self._listener.note_lanes(queue, alike)
+
+    def _narrow_rows(self, serialized: Sequence[bytes], ids_of: _IdsOf) -> list[bytes]:
+        settings, tenants, concurrency_keys = zip(*map(profile_rows.split, serialized), strict=True)
+        distinct = [*dict.fromkeys(settings)]
+        namespaces, queues, handlers = zip(*map(_names_in, distinct), strict=True)
+        names = ids_of(keys.NAMESPACE, namespaces), ids_of(keys.QUEUE, queues), ids_of(keys.HANDLER, handlers)
+        settings_rows = [*map(bytes.__add__, map(profile_rows.SETTINGS.pack, *names), distinct)]
+        settings_ids = dict(zip(distinct, ids_of(keys.SETTINGS, settings_rows), strict=True))
+        key_ids = [0] * len(serialized)
+        if keyed := [*compress(range(len(serialized)), concurrency_keys)]:
+            prefixes = {one: namespace + b"\0" for one, namespace in zip(distinct, namespaces, strict=True)}
+            texts = [prefixes[settings[at]] + concurrency_keys[at] for at in keyed]
+            for at, number in zip(keyed, ids_of(keys.CONCURRENCY_KEY, texts), strict=True):
+                key_ids[at] = number
+        tenant_ids = ids_of(keys.TENANT, tenants)
+        return [*map(profile_rows.NARROW.pack, key_ids, tenant_ids, map(settings_ids.__getitem__, settings))]
+
+    def _find_all(self, kind: int, values: Sequence[bytes]) -> list[int]:
+        """Returns the id of each value, or _UNKNOWN if it is not interned."""
+        found = self._writer.get_each(self._tables.interned, keys.interned_each(kind, values))
+        return [int.from_bytes(key) if key else _UNKNOWN for key in found]
+
+    def _intern_all(self, kind: int, values: Sequence[bytes]) -> list[int]:
+        distinct = [*dict.fromkeys(values)]
+        numbers = dict(zip(distinct, self._find_all(kind, distinct), strict=True))
+        if _UNKNOWN in numbers.values():
+            new = [value for value, number in numbers.items() if number == _UNKNOWN]
+            ids, table = self._new_ids(kind, len(new)), self._tables.interned
+            self._writer.put_many(table, keys.interned_each(kind, new), [*map(keys.pack_small_id, ids)])
+            self._writer.put_many(table, [keys.interned_text(kind, number) for number in ids], new)
+            numbers.update(zip(new, ids, strict=True))
+        self._marks.keep(kind, numbers.values())
+        return [*map(numbers.__getitem__, values)]
+
+    def _new_ids(self, kind: int, count: int) -> range:
+        """Takes the next ids of a kind of name. Ids start at 1."""
+        if counter := _COUNTERS.get(kind):
+            last = getattr(self._state, counter)
+            setattr(self._state, counter, last + count)
+        else:
+            key = meta_keys.meta_interned(kind)
+            last = int.from_bytes(self._writer.get(self._tables.meta, key) or b"")
+            self._writer.put(self._tables.meta, key, keys.pack_small_id(last + count))
+        return range(last + 1, last + 1 + count)
+
+
+@lru_cache(maxsize=2_048)
+def _names_in(settings: bytes) -> tuple[bytes, bytes, bytes]:
+    message = command_pb2.Profile.FromString(settings)
+    return message.namespace.encode(), message.queue.encode(), message.handler.encode()

@@ -1,0 +1,177 @@
+"""Reads profiles for commands, and caches them: as columns for batches, and as objects for single jobs."""
+
+import struct
+from bisect import bisect_left
+from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
+from itertools import filterfalse
+
+import numpy as np
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.sums import sums
+from raftsched.state.memory import profiles
+from raftsched.state.memory.profile_columns import PROFILE_COLUMNS, ProfileColumns, SettingsTable, Traits
+from raftsched.state.memory.profiles import Profile
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.id_cache import IdCache
+from raftsched.store.jobs import profile_rows
+from raftsched.store.writer import Writer
+from raftsched.v1 import worker_pb2
+
+# The most `Profile` objects, about 70 MB, and the most decoded settings. A cache that grows beyond this is cleared.
+CACHED_PROFILES = 120_000
+CACHED_KINDS = 100_000
+# The cache of columns has a slot of 20 bytes for each stored profile, within these bounds.
+FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
+# The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
+_IN_KIND = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
+_STORED_ID = np.dtype(">u4")
+_ID_BOUND = 1 << 32
+
+
+class ProfileCache:
+    """The part of the catalog that reads profiles. Only the core thread uses it.
+
+    Invariants:
+
+    * An id is never reused, and an interned row never changes, so a cached value is never stale.
+    * `_columns`, `_settings_numbers` and `_kinds` hold numbers of `_settings`, so they are cleared with it. That
+      happens only between commands.
+    """
+
+    def __init__(self, writer: Writer, *, by_namespace: bool) -> None:
+        self._writer = writer
+        self._tables = writer.tables
+        # Whether each namespace has separate lanes, which begins when the first worker that is restricted to one
+        # namespace connects.
+        self.by_namespace = by_namespace
+        self._profiles: dict[int, Profile] = {}
+        self._forget_columns()
+
+    def _forget_columns(self) -> None:
+        self._settings = SettingsTable()
+        # The numbers in `_settings`, by the interned id of the settings.
+        self._settings_numbers: dict[int, int] = {}
+        self._columns = IdCache(PROFILE_COLUMNS, FEWEST_SLOTS)
+        # Caches `kinds`, by (number of the settings) * _ID_BOUND + tenant.
+        self._kinds: dict[int, bytes] = {}
+        # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
+        self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
+        self._latest_columns: tuple[bytes, ProfileColumns] | None = None
+        # Whether so many profiles have been removed that the fields above are mostly unused.
+        self._is_oversized = False
+
+    def trim(self) -> None:
+        """Clears the caches that are too large. Call it between commands."""
+        if len(self._profiles) > CACHED_PROFILES:
+            self._profiles = {}
+        if len(self._kinds) > CACHED_KINDS:
+            self._kinds = {}
+        if self._is_oversized or len(self._settings.decoded) > CACHED_PROFILES:
+            self._forget_columns()
+
+    def _forget_removed(self, profile_id: int) -> None:
+        self._profiles.pop(profile_id, None)
+        cached = max(len(self._settings.decoded), len(self._kinds), (self._columns.size - FEWEST_SLOTS) // 2)
+        self._is_oversized = cached > 2 * self._writer.entries(self._tables.profiles)
+
+    def has_profile(self, key: bytes) -> bool:
+        return int.from_bytes(key) in self._profiles or self._writer.get(self._tables.profiles, key) is not None
+
+    def profile(self, key: bytes) -> Profile:
+        """Returns the profile with this 4-byte id. Raises ImpossibleState if there is none."""
+        return self._profiles.get(number := int.from_bytes(key)) or self.by_id((number,))[0]
+
+    def profiles(self, profile_keys: Collection[bytes]) -> list[Profile]:
+        """Like `profile`, for many keys."""
+        return self.by_id(struct.unpack(f">{len(profile_keys)}I", b"".join(profile_keys)))
+
+    def by_id(self, profile_ids: Collection[int]) -> list[Profile]:
+        try:
+            return list(map(self._profiles.__getitem__, profile_ids))
+        except KeyError:
+            self._load([*filterfalse(self._profiles.__contains__, dict.fromkeys(profile_ids))])
+            return list(map(self._profiles.__getitem__, profile_ids))
+
+    def _load(self, profile_ids: Sequence[int]) -> None:
+        found = self._writer.get_all(self._tables.profiles, [*map(keys.pack_small_id, profile_ids)])
+        for number, value in zip(profile_ids, found, strict=True):
+            stored = profile_rows.resolve(self._writer, value)
+            self._profiles[number] = profiles.decode_profile(number, stored, by_namespace=self.by_namespace)
+
+    def columns(self, profile_ids: Ints) -> ProfileColumns:
+        """Returns these profiles as arrays. Asking again about the same batch is cheap."""
+        asked = profile_ids.tobytes()
+        if self._latest_columns is None or self._latest_columns[0] != asked:
+            records, is_cached = self._columns.get(profile_ids)
+            if not arrays.all_true(is_cached):
+                positions = (~is_cached).nonzero()[0]
+                missing = arrays.distinct(wanted := profile_ids[positions])
+                loaded = self._read_columns(missing)
+                self._grow_columns()
+                self._columns.put(missing, loaded)
+                records.put(positions, loaded.take(missing.searchsorted(wanted)))
+            self._latest_columns = asked, ProfileColumns(records, self._settings)
+        return self._latest_columns[1]
+
+    def _grow_columns(self) -> None:
+        slots = min(MOST_SLOTS, 1 << self._writer.entries(self._tables.profiles).bit_length())
+        if slots > self._columns.size:
+            self._columns.resize(slots)
+
+    def _read_columns(self, profile_ids: Ints) -> Records:
+        found = self._writer.get_all(self._tables.profiles, profile_ids.astype(_STORED_ID).view("V4").tolist())
+        # The ids ascend, and every whole row is older than every narrow row.
+        whole = bisect_left(found, True, key=profile_rows.is_narrow)
+        records = np.frombuffer(b"".join(found[whole:]), _STORED_ID).astype(np.uint32).view(PROFILE_COLUMNS)
+        settings_ids = records["settings"].tolist()
+        for number in set(settings_ids).difference(self._settings_numbers):
+            settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, number)
+            self._settings_numbers[number] = self._settings.number(settings_row)
+        records["settings"] = np.fromiter(map(self._settings_numbers.__getitem__, settings_ids), np.uint32)
+        if not whole:
+            return records
+        stored = (profile_rows.resolve(self._writer, row) for row in found[:whole])
+        older = [(one.concurrency_key, one.tenant, self._settings.number(one.settings_row)) for one in stored]
+        return np.concatenate((np.array(older, PROFILE_COLUMNS), records))
+
+    def kinds(self, profile_ids: Ints) -> list[bytes]:
+        """Returns each profile's settings for workers. Profiles with the same settings and tenant share one object.
+
+        Each is a serialized LeaseBatch message that contains only one JobKind, so that a lease's message can be built
+        by concatenation.
+        """
+        columns = self.columns(profile_ids)
+        pairs = (columns["settings"] * _ID_BOUND + columns["tenant"]).tolist()
+        try:
+            return [*map(self._kinds.__getitem__, pairs)]
+        except KeyError:
+            for pair in set(pairs).difference(self._kinds):
+                self._kinds[pair] = self._kind(*divmod(pair, _ID_BOUND))
+            return [*map(self._kinds.__getitem__, pairs)]
+
+    def _kind(self, settings: int, tenant: int) -> bytes:
+        batch = worker_pb2.LeaseBatch.FromString(_kind_without_tenant(self._settings.decoded[settings].serialized))
+        batch.kinds[0].tenant = profile_rows.interned_value(self._writer, keys.TENANT, tenant).decode()
+        return batch.SerializeToString()
+
+    def traits(self, profile_counts: Mapping[int, int]) -> Mapping[Traits, int]:
+        """Converts counts by profile id into counts by traits.
+
+        The caller must not change the argument afterwards, because the result is cached by the argument's identity.
+        """
+        if profile_counts is not self._latest[0]:
+            self._latest = profile_counts, sums(self.traits_of(profile_counts), profile_counts.values())
+        return self._latest[1]
+
+    def traits_of(self, profile_ids: Collection[int]) -> list[Traits]:
+        numbers = self.columns(arrays.ints([*profile_ids]))["traits"]
+        return [*map(self._settings.traits.__getitem__, numbers.tolist())]
+
+
+@lru_cache(maxsize=2_048)
+def _kind_without_tenant(serialized: bytes) -> bytes:
+    message = command_pb2.Profile.FromString(serialized)
+    return worker_pb2.LeaseBatch(kinds=[{name: getattr(message, name) for name in _IN_KIND}]).SerializeToString()

@@ -1,0 +1,155 @@
+"""One profile in decoded form, for the rules that handle a single job or execution."""
+
+from dataclasses import dataclass, fields
+from functools import lru_cache
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.jitter import job_jitter_ms
+from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+from raftsched.store.jobs import profile_rows
+from raftsched.store.queues import lane_keys
+from raftsched.store.records.feed_rows import Source
+from raftsched.v1 import job_pb2
+
+# The overlap policies that need to know every unfinished execution of a job.
+_TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
+# A *source* is the namespace, queue and handler under which events are recorded. Equal sources share one object, which
+# makes comparing the sources of a batch fast.
+_source = lru_cache(maxsize=1_024)(Source)
+
+
+@dataclass(slots=True)
+class Profile:
+    """An interned profile, decoded for the state machine. Its names are interned ids.
+
+    Treat it as immutable. The class is not frozen only because frozen dataclasses are slow to construct.
+    """
+
+    id: int
+    # The stored message, from which `message` is decoded on demand.
+    serialized: bytes
+    namespace: int
+    queue: int
+    tenant: int
+    handler: int
+    # 0 if the jobs have no concurrency key.
+    concurrency_key: int
+    # The key of the lane (the subqueue of the ready queue) in which executions with this profile wait.
+    lane: bytes
+    # `_derive_settings` computes this field and those after it. `source` has the names of the namespace, queue and
+    # handler, for the events that clients can follow (feed.py).
+    source: Source
+    jitter_ms: int
+    # How long before its tick an occurrence can be due at most. It is 0 unless the jitter is centred on the tick.
+    early_ms: int
+    run_timeout_ms: int
+    max_elapsed_ms: int
+    pause_after_failures: int
+    # Whether the jobs have upstreams.
+    depends: bool
+    skips_overlap: bool
+    fires_latest_only: bool
+    # A value of raftsched.v1.OverlapPolicy, and the most occurrences that may be queued or unfinished (0: any number).
+    overlap: int
+    overlap_limit: int
+    # Whether the jobs' unfinished executions are listed in the table `unfinished`.
+    tracks_unfinished: bool
+    # 0 if the jobs have no start deadline.
+    start_deadline_ms: int
+    # Whether the Fire command may fire the jobs in batches, because they have no start deadline, no `max_runs`, and no
+    # overlap policy that lists their unfinished executions.
+    fires_in_batches: bool
+    # An opaque value that is equal for profiles whose jobs fire by the same rules.
+    firing: str
+    priority: int
+    # 0 if and only if the jobs have no concurrency key.
+    concurrency_limit: int
+    _message: command_pb2.Profile | None = None
+
+    @property
+    def message(self) -> command_pb2.Profile:
+        if self._message is None:
+            self._message = command_pb2.Profile.FromString(self.serialized)
+        return self._message
+
+    @property
+    def has_concurrency_key(self) -> bool:
+        return self.concurrency_limit != 0
+
+    def jitter_of(self, job: int) -> int:
+        """Returns the job's fixed jitter offset from its ticks, in milliseconds.
+
+        A negative offset is before the tick.
+        """
+        return job_jitter_ms(job, self.jitter_ms, self.early_ms) if self.jitter_ms else 0
+
+    def due_ms(self, job: int, scheduled_for_ms: int) -> int:
+        """Returns the due time of the job's occurrence: its scheduled time plus the job's jitter offset."""
+        return max(0, scheduled_for_ms + self.jitter_of(job)) if self.jitter_ms else scheduled_for_ms
+
+    def early_by(self, job: int) -> int:
+        """Returns how many milliseconds before their ticks the job's occurrences are due; 0 if they are not early."""
+        return max(0, -self.jitter_of(job)) if self.early_ms else 0
+
+
+@lru_cache(maxsize=1_024)
+def _firing(*settings: int) -> str:
+    return repr(settings)
+
+
+def decode_profile(profile_id: int, stored: profile_rows.StoredProfile, *, by_namespace: bool = False) -> Profile:
+    """Raises ImpossibleState if the settings cannot be read.
+
+    With `by_namespace`, the key of the profile's lane includes its namespace.
+    """
+    settings_row, tenant, concurrency_key, serialized = stored
+    namespace, queue, handler = profile_rows.SETTINGS.unpack_from(settings_row)
+    try:
+        rules = _derive_settings(settings_row[profile_rows.SETTINGS.size :])
+    except DecodeError as error:
+        raise ImpossibleState(f"profile {profile_id} cannot be read") from error
+    profile = Profile(profile_id, serialized, namespace, queue, tenant, handler, concurrency_key, b"", *rules)
+    limit = profile.concurrency_limit if concurrency_key else namespace if by_namespace else 0
+    profile.lane = lane_keys.lane(queue, profile.priority, tenant, handler, concurrency_key, limit)
+    return profile
+
+
+def read_profile(reader: Reader, key: bytes, *, by_namespace: bool = False) -> Profile:
+    """Returns the profile with this 4-byte id, on any thread. Raises StoreCorrupt if there is none."""
+    return decode_profile(keys.unpack_small_id(key), profile_rows.read(reader, key), by_namespace=by_namespace)
+
+
+@lru_cache(maxsize=2_048)
+def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
+    """Returns the fields of a Profile from `source` on. Cached, since many profiles differ only in tenant and key."""
+    message = command_pb2.Profile.FromString(serialized)
+    overlap, limit = message.overlap, message.overlap_limit
+    tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
+    fires_in_batches = not tracks_unfinished and not message.start_deadline_ms and not message.max_runs
+    catching_up = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
+    rules = {
+        "source": _source(message.namespace, message.queue, message.handler),
+        "jitter_ms": message.jitter_ms,
+        "early_ms": message.jitter_ms if message.jitter_around else 0,
+        "run_timeout_ms": message.run_timeout_ms,
+        "max_elapsed_ms": message.max_elapsed_ms,
+        "pause_after_failures": message.pause_after_failures,
+        "depends": message.dependency_rule != 0,
+        "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
+        "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
+        "overlap": overlap,
+        "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
+        "tracks_unfinished": tracks_unfinished,
+        "start_deadline_ms": message.start_deadline_ms,
+        "fires_in_batches": fires_in_batches,
+        "firing": _firing(fires_in_batches, overlap, message.jitter_ms, message.jitter_around, *catching_up),
+        "priority": message.priority,
+        "concurrency_limit": message.concurrency_limit,
+    }
+    return tuple(rules[field.name] for field in fields(Profile) if field.name in rules)

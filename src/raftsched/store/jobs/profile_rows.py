@@ -1,0 +1,101 @@
+"""The rows of profiles. A profile is a job's shared *settings*, its tenant and its concurrency key.
+
+Level 4 writes *narrow* rows, which have only the interned ids of these three parts. Earlier levels write *whole* rows,
+each with its own copy of the settings. Whole rows are not migrated, and stay in use until the sweep removes them.
+"""
+
+import struct
+from functools import lru_cache
+from typing import NamedTuple
+
+from raftsched.internal.v1.batch_parts_pb2 import ProfileParts
+from raftsched.model.errors import StoreCorrupt
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+# profiles: profile -> concurrency key u32 (0: no key), tenant u32, settings u32
+# profile_ids: that row -> profile
+# The concurrency key comes first because new keys get ascending ids, so their rows in `profile_ids` share pages.
+NARROW = struct.Struct(">III")
+# interned: (keys.SETTINGS + 128, settings u32) -> namespace u32, queue u32, handler u32, serialized internal.v1.Profile
+#   without tenant and concurrency key
+SETTINGS = struct.Struct(">III")
+# profiles: profile -> namespace u32, queue u32, tenant u32, handler u32, concurrency key u32, serialized Profile
+# profile_ids: keys.content of the serialized Profile -> profile
+WHOLE = struct.Struct(">IIIII")
+# The kinds of the ids that `references` returns.
+REFERENCE_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY, keys.SETTINGS)
+
+
+class StoredProfile(NamedTuple):
+    """The content of a row of either form."""
+
+    settings_row: bytes
+    tenant: int
+    concurrency_key: int
+    # The complete internal.v1.Profile. These bytes are equal on all replicas.
+    serialized: bytes
+
+
+# A command splits its profiles to validate them, and again to intern them. The cache holds those of the largest batch.
+@lru_cache(maxsize=32_768)
+def split(serialized: bytes) -> tuple[bytes, bytes, bytes]:
+    """Returns the serialized settings, the tenant and the concurrency key of a Profile message. Raises DecodeError."""
+    parts = ProfileParts.FromString(serialized)
+    tenant, concurrency_key = parts.tenant, parts.concurrency_key
+    parts.tenant = parts.concurrency_key = ""
+    return parts.SerializeToString(), tenant.encode(), concurrency_key.encode()
+
+
+def is_narrow(row: bytes) -> bool:
+    return len(row) == NARROW.size
+
+
+def id_key(row: bytes) -> bytes:
+    """Returns the profile's key in `profile_ids`."""
+    return row if is_narrow(row) else keys.content(row[WHOLE.size :])
+
+
+def read(reader: Reader, profile_key: bytes) -> StoredProfile:
+    """Raises StoreCorrupt if there is no such profile."""
+    row = reader.get(reader.tables.profiles, profile_key)
+    if row is None:
+        raise StoreCorrupt(f"profile {keys.unpack_small_id(profile_key)} is missing")
+    return resolve(reader, row)
+
+
+def resolve(reader: Reader, row: bytes) -> StoredProfile:
+    """Returns the content of a row, with the interned values to which a narrow row refers."""
+    if not is_narrow(row):
+        namespace, queue, tenant, handler, concurrency_key = WHOLE.unpack_from(row)
+        serialized = row[WHOLE.size :]
+        settings_row = SETTINGS.pack(namespace, queue, handler) + split(serialized)[0]
+        return StoredProfile(settings_row, tenant, concurrency_key, serialized)
+    concurrency_key, tenant, settings = NARROW.unpack(row)
+    settings_row = interned_value(reader, keys.SETTINGS, settings)
+    serialized = settings_row[SETTINGS.size :] + _tenant_field(interned_value(reader, keys.TENANT, tenant))
+    if concurrency_key:
+        _, _, text = interned_value(reader, keys.CONCURRENCY_KEY, concurrency_key).partition(b"\0")
+        serialized += ProfileParts(concurrency_key=text.decode()).SerializeToString()
+    return StoredProfile(settings_row, tenant, concurrency_key, serialized)
+
+
+def references(reader: Reader, row: bytes) -> tuple[int, ...]:
+    """Returns the id of each of the REFERENCE_KINDS that the profile needs, or 0 where it needs none."""
+    if not is_narrow(row):
+        return *WHOLE.unpack_from(row), 0
+    concurrency_key, tenant, settings = NARROW.unpack(row)
+    namespace, queue, handler = SETTINGS.unpack_from(interned_value(reader, keys.SETTINGS, settings))
+    return namespace, queue, tenant, handler, concurrency_key, settings
+
+
+def interned_value(reader: Reader, kind: int, number: int) -> bytes:
+    value = reader.get(reader.tables.interned, keys.interned_text(kind, number))
+    if value is None:
+        raise StoreCorrupt(f"the interned value {number} of kind {kind} is missing")
+    return value
+
+
+@lru_cache(maxsize=4_096)
+def _tenant_field(tenant: bytes) -> bytes:
+    return ProfileParts(tenant=tenant.decode()).SerializeToString()
