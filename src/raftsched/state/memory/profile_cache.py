@@ -38,7 +38,7 @@ class ProfileCache:
 
     * An id is never reused, and an interned row never changes, so a cached value is never stale.
     * `_columns`, `_settings_numbers` and `_kinds` hold numbers of `_settings`, so they are cleared with it. That
-      happens only between commands.
+      happens only between commands, and in Sweep.
     """
 
     def __init__(self, writer: Writer, *, by_namespace: bool) -> None:
@@ -60,8 +60,6 @@ class ProfileCache:
         # The latest argument and result of `traits` and `columns`. Several rules of a command ask about the same batch.
         self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._latest_columns: tuple[bytes, ProfileColumns] | None = None
-        # Whether so many profiles have been removed that the fields above are mostly unused.
-        self._is_oversized = False
 
     def trim(self) -> None:
         """Clears the caches that are too large. Call it between commands."""
@@ -69,13 +67,20 @@ class ProfileCache:
             self._profiles = {}
         if len(self._kinds) > CACHED_KINDS:
             self._kinds = {}
-        if self._is_oversized or len(self._settings.decoded) > CACHED_PROFILES:
+        if len(self._settings.decoded) > CACHED_PROFILES:
             self._forget_columns()
 
     def _forget_removed(self, profile_id: int) -> None:
+        """Forgets a removed profile, and clears the columns once most of what they hold has been removed."""
         self._profiles.pop(profile_id, None)
-        cached = max(len(self._settings.decoded), len(self._kinds), (self._columns.size - FEWEST_SLOTS) // 2)
-        self._is_oversized = cached > 2 * self._writer.entries(self._tables.profiles)
+        cached = max(
+            len(self._settings.decoded),
+            len(self._settings_numbers),
+            len(self._kinds),
+            (self._columns.size - FEWEST_SLOTS) // 2,
+        )
+        if cached > 2 * self._writer.entries(self._tables.profiles):
+            self._forget_columns()
 
     def has_profile(self, key: bytes) -> bool:
         return int.from_bytes(key) in self._profiles or self._writer.get(self._tables.profiles, key) is not None
