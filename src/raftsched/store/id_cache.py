@@ -1,6 +1,6 @@
 """A cache of fixed-size records by id, which looks up and stores whole arrays at once."""
 
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -34,7 +34,7 @@ class IdCache:
 
     def get_one(self, number: int) -> bytes | None:
         slot = number & (self.size - 1)
-        return self._records.item(slot) if self._ids.item(slot) == number else None
+        return cast("bytes", self._records.item(slot)) if self._ids.item(slot) == number else None
 
     def put(self, ids: Ints, records: Records) -> None:
         """Stores the records of distinct ids."""

@@ -51,6 +51,7 @@ def start(node: Node, job: int, scheduled_for_ms: int, cause: int, **settings: o
     key = keys.pack_id(job)
     row = job_table.get_all(context.writer, [key])[0]
     started = overlap.start(context, key, row, scheduled_for_ms, cause, **settings)  # type: ignore[arg-type]
+    context.flush()
     return keys.unpack_id(started.execution_key) if started.execution_key else 0
 
 

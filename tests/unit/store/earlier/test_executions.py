@@ -13,6 +13,7 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import columns, groups
 from raftsched.store.earlier.executions import FEWEST_IN_COLUMNS, GroupReader, GroupWriter
 from raftsched.store.environment import Store
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.writer import Writer
 
 LAST = 5 * columns.CHUNK
@@ -142,7 +143,7 @@ def test_a_missing_execution_that_must_exist_raises(tmp_path: Path) -> None:
     with pytest.raises(ImpossibleState, match="2 executions are missing"):
         kept.executions.segments([(10, 7)])
     with pytest.raises(ImpossibleState, match="1 executions are missing"):
-        kept.executions.get_all([keys.pack_id(9), keys.pack_id(10)])
+        ExecutionReader(Writer(kept.store)).get_all([keys.pack_id(9), keys.pack_id(10)])
     assert kept.executions.get(keys.pack_id(15)) is None
 
 

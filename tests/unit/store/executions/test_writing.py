@@ -127,7 +127,7 @@ def kept(tmp_path: Path) -> Iterator[Kept]:
 
 
 def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]:
-    """Makes generated changes to a store of level 3, and then deletes all. Returns the digest and the content's hash."""
+    """Makes generated changes to a store of level 3, then deletes all. Returns the digest and a content hash."""
     kept, own_rng = Kept(directory, seed), random.Random(restart_share)
     earlier = kept.new(300)
     kept.executions.earlier.put_many(earlier.execution_keys(), earlier.rows())

@@ -91,9 +91,10 @@ def history(node: Node, seed: int, level: int) -> list[object]:
     return seen + visible(node)
 
 
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
 @pytest.mark.parametrize("seed", range(6))
 def test_blocks_end_as_single_failures_do(node: Node, tmp_path: Path, seed: int) -> None:
-    singly = Node(tmp_path / "singly")
+    singly = Node(tmp_path / "singly", level=levels.LEVEL_3)
     with closing(singly.machine):
         assert history(node, seed, levels.LEVEL_2) == history(singly, seed, 1)
         assert sum(map(len, node.entries)) < sum(map(len, singly.entries)), "some came in blocks"

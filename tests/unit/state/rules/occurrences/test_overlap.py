@@ -49,7 +49,9 @@ def ask(node: Node, job: int, cause: int = TRIGGER, **settings: object) -> overl
     context = node.machine._context
     key = keys.pack_id(job)
     row = job_table.get_all(context.writer, [key])[0]
-    return overlap.start(context, key, row, context.now_ms, cause, **settings)  # type: ignore[arg-type]
+    started = overlap.start(context, key, row, context.now_ms, cause, **settings)  # type: ignore[arg-type]
+    context.flush()
+    return started
 
 
 def waiting(node: Node, job: int) -> list[int]:
