@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop, lease_loop, sweep_loop
-from raftsched.state.rules.firing import fire_order
+from raftsched.state.earlier import fire_order
 from raftsched.state.scheduler import lanes, mixed_lanes, ready
 
 # The tenant whose jobs come in bursts, under a concurrency limit of one.

@@ -13,8 +13,8 @@ from zipfile import ZipFile
 
 from raftsched.model.levels import Release
 from raftsched.raft.membership import Membership
+from raftsched.state.earlier import fire_order
 from raftsched.state.machine import Machine
-from raftsched.state.rules.firing import fire_order
 from raftsched.state.scheduler import lanes, mixed_lanes, ready
 from tests.released.golden import Log
 from tests.released.releases import PREVIOUS, Released

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftsched.model import levels
+from raftsched.state.earlier import fire_batch
+from raftsched.state.earlier.fire_batch import Batch
 from raftsched.state.memory import profiles
-from raftsched.state.rules.firing import fire_batch
-from raftsched.state.rules.firing.fire_batch import Batch
 from tests.unit.state.support.machines import Node
 
 pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit.state.support.any_command")

@@ -34,7 +34,6 @@ from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
-from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
@@ -62,6 +61,7 @@ from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
+from raftsched.state.earlier.fire import apply_fire
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result

@@ -10,14 +10,12 @@ from itertools import chain
 from operator import itemgetter
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import fire
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.earlier import due_order
+from raftsched.state.earlier import due_order, fire, fire_order
+from raftsched.state.earlier.fire_batch import Batch, DueJobs
 from raftsched.state.results import Fired
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.due_index.due import Taken
-from raftsched.state.rules.firing import fire_order
-from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import rows
 
 # The size that level 1 assumes for a busy worker's lease block; see `_interleave_lanes`.

@@ -12,9 +12,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.state.earlier import fire_order
 from raftsched.state.memory import profile_cache
 from raftsched.state.results import Acknowledged, Leased
-from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys
 from raftsched.store.earlier import executions as table
 from raftsched.store.records import feed_rows

@@ -21,6 +21,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import retries as earlier_retries
+from raftsched.state.earlier.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
@@ -29,7 +30,6 @@ from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
 from raftsched.state.rules.firing import fire_singly
-from raftsched.state.rules.firing.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows

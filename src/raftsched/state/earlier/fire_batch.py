@@ -11,9 +11,9 @@ from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.earlier import fire_order
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.occurrences import overlap_queue, start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.columns import segment
