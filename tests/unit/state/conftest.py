@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftsched.model import levels
-from raftsched.state.earlier import fire_batch
+from raftsched.state.commands import fire
 from raftsched.state.earlier.fire_batch import Batch
 from raftsched.state.memory import profiles
+from raftsched.state.rules.firing import fire_singly
 from tests.unit.state.support.machines import Node
 
 pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit.state.support.any_command")
@@ -38,7 +39,8 @@ def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr(
             profiles, "decode_profile", lambda *row, **how: replace(usual(*row, **how), fires_in_batches=False)
         )
-        monkeypatch.setattr(fire_batch, "needs_decision", lambda *_arguments: True)
+        monkeypatch.setattr(fire_singly, "needs_decision", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.
+        monkeypatch.delattr(fire, "ExecutionBatch")
         monkeypatch.delattr(Batch, "add")
         monkeypatch.delattr(Batch, "add_one_offs")

@@ -34,6 +34,7 @@ from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
+from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
@@ -61,7 +62,7 @@ from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
-from raftsched.state.earlier.fire import apply_fire
+from raftsched.state.earlier.fire import apply_fire_at_level_3
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
@@ -139,7 +140,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "sweep": sweep.apply_sweep,
     },
     levels.LEVEL_3: {
-        "fire": apply_fire,
+        "fire": apply_fire_at_level_3,
         "ensure": ensure.apply_ensure,
         "retry_now": partial(apply_retry_now, make_ready=earlier_retries.make_retries_ready),
         "keep_notes": apply_keep_notes,
@@ -150,6 +151,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "set_access_mode": grants.apply_set_access_mode,
     },
     levels.LEVEL_4: {
+        "fire": apply_fire,
         "restrict_session": apply_restrict_session,
         "lease": apply_lease,
         "release": apply_release,

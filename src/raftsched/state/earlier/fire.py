@@ -1,4 +1,4 @@
-"""Applies Fire, which turns due occurrences into PENDING executions and moves recurring jobs to their next tick.
+"""Implements Fire as cluster level 3 runs it, with the parts that levels 1 and 2 share (firing.py).
 
 Jobs fire oldest first. A command may instead list the jobs to fire in its field `ahead`, so that one tenant's backlog
 does not delay the others (dispatch/fire_ahead.py). This module is the fast path, which fires many jobs at once and
@@ -17,8 +17,9 @@ from typing import NamedTuple, TypeVar
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, InvalidField
+from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.fire import MAX_FIRED, checked_shards
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
@@ -27,20 +28,16 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.due_index.due import Taken
-from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.groups import as_batch
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 B = TypeVar("B", bound=Batch)
 
-# The most occurrences that one command fires. More would delay the commands behind it in the log.
-MAX_FIRED = 10_000
 # A Fire is reported as light (cheap) if it updates at least LIGHT_FROM jobs and writes at most LIGHT_ROWS rows per job.
 # The fire loop then gives its next command a higher limit.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
@@ -75,7 +72,7 @@ class _Step(NamedTuple):
     passed_last_ms: int
 
 
-def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
+def apply_fire_at_level_3(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     """Fires up to `limit` due jobs and retries of the command's shards, or else those that it lists in `ahead`.
 
     Raises InvalidField.
@@ -94,9 +91,7 @@ def fire_with(
 
     `take` removes due rows from the due index, and `fire_jobs` adds their jobs to a new batch of `batch_type`.
     """
-    shards = sorted(set(command.shards))
-    if shards and shards[-1] >= keys.SHARDS:
-        raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
+    shards = checked_shards(command)
     rows_before = context.writer.written_rows
     if command.ahead:
         taken, more = _take_ahead(context, command.ahead), False
@@ -114,9 +109,7 @@ def fire_with(
     # The jobs that fired as one batch already have their execution ids, so that batch had to be written first. Handling
     # the retries and the jobs that fire singly may create further executions, which take the following ids.
     if taken.retries:
-        (make_retries_ready if context.level >= levels.LEVEL_4 else earlier_retries.make_retries_ready)(
-            context, taken.retries
-        )
+        earlier_retries.make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0
     if (batch.due_jobs or batch.singly) and not more:
         due_ms = due.next_due_ms(context, shards)
@@ -132,10 +125,6 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
 
     Ignores keys that are missing or not due.
     """
-    if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
-        raise InvalidField(
-            f"must be at most {MAX_FIRED} keys of due jobs or retries, of {keys.DUE_BYTES} bytes each", field="ahead"
-        )
     end = keys.pack_id(context.now_ms + 1)
     named = [key for key in id_columns.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
     kinds = due.remove_named(context, named)
@@ -164,7 +153,7 @@ def read_jobs(context: ApplyContext, taken: Taken) -> tuple[DueJobs, Sequence[Pr
     Returns the jobs, their profiles, and whether any of them has run before. The list of profiles has one item per job,
     or a single item if all jobs have the same profile and schedule.
     """
-    job_rows = job_table.get_all(context.writer, taken.jobs)
+    job_rows = context.writer.get_consecutive(context.tables.jobs, taken.jobs, taken.counts)
     # A job's row begins with its state and the id of its newest execution, followed by fields up to its profile and
     # schedule. All rows share a prefix exactly if the smallest and the largest row do, so these two suffice for the
     # checks below.
@@ -392,10 +381,7 @@ def _wait_until(profile: Profile, ticks_ms: Sequence[int], jobs: DueJobs, batch:
 def _write(context: ApplyContext, batch: Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
-        if context.level >= levels.LEVEL_4:
-            context.executions.append(as_batch(batch.executions))
-        else:
-            context.executions.earlier.put_groups(batch.executions, are_new=True)
+        context.executions.earlier.put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
         context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:

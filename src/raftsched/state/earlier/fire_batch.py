@@ -1,6 +1,6 @@
-"""Collects the writes of one Fire command, and assigns ids to its new executions.
+"""Collects the writes of one Fire command at levels 1 to 3, and assigns ids to its new executions.
 
-This is the fast path of firing, for jobs whose policies need no decision. `commands/fire.py` fills a Batch, and then
+This is the fast path of firing, for jobs whose policies need no decision. `fire.py` fills a Batch, and then
 writes each table once.
 """
 
@@ -14,7 +14,8 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import fire_order
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.occurrences import overlap_queue, start_deadline
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier.columns import segment
 from raftsched.store.earlier.groups import Group, RowGroup
@@ -203,23 +204,13 @@ def select_batchable(context: ApplyContext, jobs: DueJobs, batch: Batch) -> DueJ
     profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in jobs.rows])
     for at, (job_key, job_row, profile) in enumerate(zip(jobs.keys, jobs.rows, profiles, strict=True)):
         tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        if needs_decision(context, profile, job_key, tick_ms):
+        if fire_singly.needs_decision(context, profile, job_key, tick_ms):
             singly.append(at)
         else:
             free.append(at)
             batch.needs_tracking[job_key] = profile, tick_ms
     batch.add_singly(jobs.some(singly))
     return jobs.some(free)
-
-
-def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
-    if profile.message.max_runs or job_key in context.tracked or job_key in context.successors:
-        return True
-    if profile.tracks_unfinished and (
-        unfinished.count_reaches(context, job_key, 1) or overlap_queue.length_reaches(context, job_key, 1)
-    ):
-        return True
-    return start_deadline.has_passed(context, profile, tick_ms, _OF_SCHEDULE)
 
 
 def track_new_executions(context: ApplyContext, batch: Batch) -> None:

@@ -40,6 +40,10 @@ class Traits:
     start_deadline_ms: int
     pause_after_failures: int
     depends: bool
+    skips_overlap: bool
+    fires_latest_only: bool
+    fires_in_batches: bool
+    catch_up_interval_ms: int
 
 
 _trait_values = attrgetter(*(field.name for field in fields(Traits)))

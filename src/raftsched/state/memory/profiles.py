@@ -55,6 +55,7 @@ class Profile:
     depends: bool
     skips_overlap: bool
     fires_latest_only: bool
+    catch_up_interval_ms: int
     # A value of raftsched.v1.OverlapPolicy, and the most occurrences that may be queued or unfinished (0: any number).
     overlap: int
     overlap_limit: int
@@ -143,6 +144,7 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "depends": message.dependency_rule != 0,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
         "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
+        "catch_up_interval_ms": message.catch_up_interval_ms,
         "overlap": overlap,
         "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
         "tracks_unfinished": tracks_unfinished,

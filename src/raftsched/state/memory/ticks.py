@@ -4,7 +4,7 @@ The state machine never evaluates a cron expression, because nodes may have diff
 the ticks ahead of time and replicates them (dispatch/tick_loop.py), and firing looks them up here. Each stored tick has
 an ascending *number*, so the difference of two numbers counts the ticks between them, even if those are not stored.
 
-The ticks are in the store. Memory holds only the time at which each table will need extending.
+The ticks are in the store. Memory holds the time at which each table will need extending, and a cache of intervals.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
+from raftsched.state.memory.next_ticks import NextTicks
 from raftsched.state.memory.tick_versions import TickTableVersions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys, meta_rows
@@ -67,11 +68,14 @@ class TickTables:
         self._needs: list[tuple[int, int]] = []
         # The versions of the tz database and of the calendars with which each table was computed.
         self.rules = TickTableVersions(writer, catalog)
+        self.next_ticks = NextTicks(writer)
         cursor = writer.cursor(self._tables.schedules)
         for key, value in cursor:
             if rows.SCHEDULE.unpack_from(value)[0]:
-                self.rules.used(catalog.schedule(key))
-                self._plan_extension(catalog.schedule(key))
+                schedule = catalog.schedule(key)
+                self.rules.used(schedule)
+                self.next_ticks.remember(schedule.id, schedule.message)
+                self._plan_extension(schedule)
 
     def needs(self, now_ms: int, limit: int | None = None) -> list[ScheduleNeed]:
         """Returns up to `limit` schedules that need more ticks by `now_ms`, the most urgent first."""
@@ -106,6 +110,7 @@ class TickTables:
             self.rules.unused(schedule)
         elif before == 0:
             self.rules.used(schedule)
+            self.next_ticks.remember(schedule.id, schedule.message)
         return int(before)
 
     def early_ms(self, schedule: int) -> int:
@@ -197,6 +202,7 @@ class TickTables:
             ):
                 self._writer.delete(self._tables.meta, key_of(schedule))
             self._need_ms.pop(schedule, None)
+            self.next_ticks.update_cache()
         return len(old)
 
     def last(self, schedule: int) -> int:

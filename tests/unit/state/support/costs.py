@@ -20,6 +20,7 @@ CALLS = (
     "put",
     "put_each",
     "put_many",
+    "put_many_noted",
     "put_same",
     "delete",
     "delete_many",

@@ -1,7 +1,7 @@
 """Fires due jobs one at a time, applying catch-up, overlap, start deadline and `max_runs`.
 
-This is the reference path of firing. `commands/fire.py` uses it for jobs that are late, or whose policies need a
-decision that the batch path cannot make. Both paths must give the same result.
+This is the reference path of firing. `commands/fire.py` uses it for jobs whose policies need a decision that
+fire_plan.py cannot make. Both paths must give the same result.
 """
 
 from collections.abc import Iterable
@@ -10,8 +10,17 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.executions import unfinished
 from raftsched.state.rules.executions.revoke import leave_ready
-from raftsched.state.rules.occurrences import catch_up, completion, overlap, ran_ahead, skipped, start_deadline
+from raftsched.state.rules.occurrences import (
+    catch_up,
+    completion,
+    overlap,
+    overlap_queue,
+    ran_ahead,
+    skipped,
+    start_deadline,
+)
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
@@ -19,7 +28,18 @@ from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
 # The cause that an execution's row stores for a scheduled occurrence.
-_OF_SCHEDULE = 0
+OF_SCHEDULE = 0
+
+
+def needs_decision(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+    """Whether `max_runs`, the start deadline or an overlap policy with a limit could affect this occurrence."""
+    if profile.message.max_runs or job_key in context.tracked or job_key in context.successors:
+        return True
+    if profile.tracks_unfinished and (
+        unfinished.count_reaches(context, job_key, 1) or overlap_queue.length_reaches(context, job_key, 1)
+    ):
+        return True
+    return start_deadline.has_passed(context, profile, tick_ms, OF_SCHEDULE)
 
 
 def fire_job(context: ApplyContext, job_key: bytes) -> None:
@@ -56,14 +76,14 @@ def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) 
 def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_row: bytes) -> None:
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
-    if not start_deadline.has_passed(context, profile, scheduled_for_ms, _OF_SCHEDULE):
+    if not start_deadline.has_passed(context, profile, scheduled_for_ms, OF_SCHEDULE):
         # The overlap policy is ignored: a one-off has only this occurrence, so it runs even while a triggered execution
         # is unfinished. The batch path does the same.
-        overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
+        overlap.start(context, job_key, job_row, scheduled_for_ms, OF_SCHEDULE, ignore_overlap=True)
         return
     # A one-off's state derives from its execution, so even a skipped one-off gets an execution, which is cancelled at
     # once.
-    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
+    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, OF_SCHEDULE)
     execution_row = context.executions.get_all([execution_key])[0]
     leave_ready(context, execution_key, execution_row)
     start_deadline.skip(context, execution_key, execution_row)
@@ -116,10 +136,10 @@ def _start(
     """
     if ran_ahead.has_run(context, job_key, fire_ms):
         return job_row, fire_ms
-    if start_deadline.has_passed(context, profile, fire_ms, _OF_SCHEDULE):
-        start_deadline.record(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
+    if start_deadline.has_passed(context, profile, fire_ms, OF_SCHEDULE):
+        start_deadline.record(context, job_key, job_row, fire_ms, OF_SCHEDULE)
         return job_row, fire_ms
-    started = overlap.start(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
+    started = overlap.start(context, job_key, job_row, fire_ms, OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:
         # The remaining due ticks would fire in this same instant and overlap too, so they are skipped as one range.
         # With `catch_up_interval`, each tick fires at a different time and is decided separately.

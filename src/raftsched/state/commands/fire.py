@@ -1,0 +1,134 @@
+"""Applies Fire, which turns due occurrences into PENDING executions and moves recurring jobs to their next tick.
+
+Jobs fire oldest first, and their executions get ids in that order. A command may instead list the jobs to fire in its
+field `ahead`, so that one tenant's backlog does not delay the others (dispatch/fire_ahead.py).
+
+rules/firing/fire_plan.py decides what happens to each job, and this module writes the outcome as arrays. Jobs whose
+policies need an individual decision go to the reference path, fire_singly.py, afterwards.
+"""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ImpossibleState, InvalidField
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Fired
+from raftsched.state.rules.due_index import due
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.executions.readiness import make_ready
+from raftsched.state.rules.executions.retries import make_retries_ready
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.firing.fire_plan import FirePlan
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import arrays, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.jobs.job_heads import JobHeads
+
+# The most occurrences that one command fires. More would delay the commands behind it in the log.
+MAX_FIRED = 10_000
+# A Fire is reported as light (cheap) if it handles at least LIGHT_FROM jobs and retries, and writes at most LIGHT_ROWS
+# rows for each. Skipped ticks, jobs that fire singly and jobs that lie far apart all cost a row or more. After a light
+# Fire, the fire loop gives its next command a higher limit.
+LIGHT_FROM, LIGHT_ROWS = 1_000, 0.75
+
+
+def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
+    """Fires up to `limit` due jobs and retries of the command's shards, or else those that it lists in `ahead`.
+
+    Raises InvalidField.
+    """
+    shards, rows_before = checked_shards(command), context.writer.written_rows
+    if command.ahead:
+        taken, more = due.take_named(context, command.ahead), False
+    else:
+        taken, more = due.take_arrays(context, shards, min(command.limit, MAX_FIRED))
+    count = len(taken.jobs) + len(taken.retries)
+    if len(taken.retries):
+        # The retries go first: a job that fires singly may cancel one, and would look for it in the due index.
+        make_retries_ready(context, taken.retries)
+    if len(taken.jobs):
+        heads = JobHeads(context.writer, taken.jobs)
+        if not arrays.all_true(heads.records["state"] == rows.JOB_WAITING):
+            raise ImpossibleState("a job is in the due index although its state is not WAITING")
+        plan = FirePlan(context, heads, taken.due_ms)
+        _start_executions(context, heads, plan)
+        _advance_jobs(context, heads, plan)
+        heads.write()
+        if arrays.any_true(plan.fires_singly):
+            count -= _fire_singly(context, heads, plan)
+            # Only that path leaves jobs due: those beyond its budget, and those with further missed ticks to run.
+            due_ms = due.next_due_ms(context, shards)
+            more |= due_ms is not None and due_ms <= context.now_ms
+    written = context.writer.written_rows - rows_before
+    return Fired(count, more, is_light=count >= LIGHT_FROM and written <= LIGHT_ROWS * count)
+
+
+def checked_shards(command: command_pb2.Fire) -> list[int]:
+    """Validates the command, and returns its distinct shards in order. Raises InvalidField."""
+    shards = sorted(set(command.shards))
+    if shards and shards[-1] >= keys.SHARDS:
+        raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
+    if len(command.ahead) % keys.DUE_BYTES or len(command.ahead) > MAX_FIRED * keys.DUE_BYTES:
+        raise InvalidField(
+            f"must be at most {MAX_FIRED} keys of due jobs or retries, of {keys.DUE_BYTES} bytes each", field="ahead"
+        )
+    return shards
+
+
+def _start_executions(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:
+    if not len(starting := (~(plan.fires_singly | plan.overlaps)).nonzero()[0]):
+        return
+    batch = ExecutionBatch.new(
+        context.state.executions + 1,
+        job=heads.ids[starting],
+        previous=heads["last_execution"][starting],
+        scheduled_for_ms=plan.fire_ms[starting],
+        payload_bytes=heads["payload_bytes"][starting],
+        profile=heads["profile"][starting],
+        fired_ms=context.now_ms,
+    )
+    context.state.executions += len(batch)
+    context.executions.append(batch)
+    make_ready(context, batch)
+    heads.records["last_execution"][starting] = batch.ids
+    if arrays.any_true(plan.needs_tracking):
+        _track(context, batch.where(plan.needs_tracking[starting]))
+
+
+def _track(context: ApplyContext, batch: ExecutionBatch) -> None:
+    """Lists new executions as unfinished, and sets their start deadlines, as far as their settings require it."""
+    profiles, times_ms = context.catalog.by_id(batch["profile"].tolist()), batch["scheduled_for_ms"].tolist()
+    each = zip(profiles, batch.job_keys(), batch.execution_keys(), times_ms, strict=True)
+    for profile, job_key, execution_key, scheduled_for_ms in each:
+        if profile.tracks_unfinished:
+            unfinished.add(context, job_key, execution_key)
+        start_deadline.watch(context, profile, execution_key, scheduled_for_ms, fire_singly.OF_SCHEDULE)
+
+
+def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> None:
+    """Ends the one-offs. Recurring jobs wait for their next tick, or for the leader to compute that tick."""
+    states, times_ms = heads.records["state"], heads.records["scheduled_for_ms"]
+    states[~(plan.recurs | plan.fires_singly)] = rows.JOB_FIRED
+    if not arrays.any_true(plan.recurs):
+        return
+    ticking, has_next = plan.recurs & ~plan.fires_singly, plan.next_ms != 0
+    if len(waiting := (ticking & has_next).nonzero()[0]):
+        times_ms[waiting] = plan.next_ms[waiting]
+        due.put_jobs(context, heads.ids[waiting], (plan.next_ms + plan.jitter_ms)[waiting], rows.DUE_TICK)
+    if len(awaiting := (ticking & ~has_next).nonzero()[0]):
+        states[awaiting], times_ms[awaiting] = rows.JOB_AWAITING_TICKS, plan.fire_ms[awaiting]
+        awaiting_keys = map(keys.awaiting_ticks, heads["schedule"][awaiting].tolist(), heads.ids[awaiting].tolist())
+        context.writer.put_same(context.tables.awaiting_ticks, sorted(awaiting_keys), b"")
+
+
+def _fire_singly(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> int:
+    """Fires jobs one by one, until the command has written as many rows as it may.
+
+    Puts the remaining jobs back into the due index, and returns their number.
+    """
+    singly = plan.fires_singly.nonzero()[0]
+    fired = fire_singly.fire_jobs(context, arrays.as_keys(heads.ids[singly]), Budget(context.writer))
+    left = singly[fired:]
+    for kind, some in ((rows.DUE_TICK, left[plan.recurs[left]]), (rows.DUE_FIRST, left[~plan.recurs[left]])):
+        if len(some):
+            due.put_jobs(context, heads.ids[some], plan.due_ms[some], kind)
+    return len(left)

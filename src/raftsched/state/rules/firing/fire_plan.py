@@ -1,0 +1,168 @@
+"""Decides, for all due jobs of one Fire, which tick runs and which comes next, and records the ticks that are skipped.
+
+This is the fast path of firing. Punctual jobs are decided by array operations, whatever their schedules and settings.
+It also covers the two cases that can hit millions of jobs at once under the default policies: missed ticks after an
+outage, and a previous run that is unfinished. All else is left to fire_singly.py, with which this path must agree.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+
+from raftsched.model.limits import MISSED_AFTER_MS
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.profile_columns import Traits
+from raftsched.state.memory.ticks import Timetable
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.firing import fire_singly
+from raftsched.state.rules.occurrences import ran_ahead, skipped
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints, Mask
+from raftsched.store.jobs.job_heads import JobHeads
+from raftsched.v1 import execution_pb2
+
+# By an execution's status, which is 0 if retention has removed the execution.
+_IS_UNFINISHED = np.array([status != 0 and status not in IS_TERMINAL for status in range(256)])
+
+
+class _Step(NamedTuple):
+    """Which tick fires, and which comes next (0: unknown). The `passed` ticks up to `passed_last_ms` are skipped."""
+
+    fire_ms: int
+    next_ms: int
+    passed: int
+    passed_last_ms: int
+
+
+class FirePlan:
+    """What happens to each due job. All arrays are parallel to the heads, and only the constructor changes them.
+
+    Invariant: nothing has been recorded for a job that `fires_singly`, and the later fields do not apply to it.
+    """
+
+    def __init__(self, context: ApplyContext, heads: JobHeads, due_ms: Ints) -> None:
+        self._context, self._heads = context, heads
+        self._profiles = context.catalog.columns(heads["profile"])
+        self._timetables: dict[int, Timetable] = {}
+        self.due_ms = due_ms
+        self.recurs: Mask = heads.records["schedule"].astype(np.bool_)
+        self.fires_singly = np.zeros(len(heads), np.bool_)
+        # The scheduled time of the occurrence.
+        self.fire_ms = heads["scheduled_for_ms"]
+        # The job's fixed offset from its ticks to their due times. It may be negative.
+        self.jitter_ms = due_ms - self.fire_ms
+        # The tick after `fire_ms`; 0 if there is none, or if the leader has not computed it yet.
+        self.next_ms = np.zeros(len(heads), np.int64)
+        # Whether the occurrence is skipped, because an earlier run is unfinished.
+        self.overlaps = np.zeros(len(heads), np.bool_)
+        # Whether the job has a start deadline, `max_runs`, or an overlap policy that lists its unfinished executions.
+        self.needs_tracking = self._having(lambda traits: not traits.fires_in_batches)
+
+        if arrays.any_true(self.needs_tracking):
+            self._check_tracking_policies()
+        if np.count_nonzero(heads.records["last_execution"]) or context.tracked:
+            self._find_overlaps()
+        if arrays.any_true(self.recurs):
+            self._find_ticks()
+            self._record_overlaps()
+
+    def _check_tracking_policies(self) -> None:
+        context, chosen = self._context, self.needs_tracking
+        profiles = context.catalog.by_id(self._heads["profile"][chosen].tolist())
+        each = zip(profiles, arrays.as_keys(self._heads.ids[chosen]), self.fire_ms[chosen].tolist(), strict=True)
+        self.fires_singly[chosen] = [fire_singly.needs_decision(context, *job) for job in each]
+
+    def _find_overlaps(self) -> None:
+        skips, last = self._having(lambda traits: traits.skips_overlap), self._heads["last_execution"]
+        has_run = skips & (last != 0)
+        # A one-off that was triggered before its time runs again, so it may get two unfinished executions.
+        self.fires_singly |= has_run & ~self.recurs
+        if arrays.any_true(asked := has_run & self.recurs):
+            self.overlaps[asked] = _IS_UNFINISHED[self._context.executions.statuses(last[asked])]
+        if self._context.tracked:
+            # Usually only the newest execution can be unfinished. These jobs have an older one, as after a replay.
+            self.overlaps |= skips & self.recurs & self._among(self._context.tracked)
+
+    def _find_ticks(self) -> None:
+        context = self._context
+        if context.successors:
+            self.fires_singly |= self.recurs & self._among(context.successors)
+        # `jitter_ms` is wrong if `catch_up_interval` has postponed the job, or if its due time was raised to 0.
+        if arrays.any_true(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
+            has_jitter = self._having(lambda traits: traits.jitter_ms > 0)
+            self.fires_singly |= self.recurs & is_paced & (has_jitter | (self.jitter_ms != 0))
+        self.fires_singly |= self.recurs & (self.due_ms == 0)
+        ticking = self.recurs & ~self.fires_singly
+        self.next_ms[ticking] = context.ticks.next_ticks.after(self._heads["schedule"][ticking], self.fire_ms[ticking])
+
+        is_behind = (self.next_ms != 0) & (self.next_ms + self.jitter_ms <= context.now_ms)
+        is_missed = context.now_ms - self.due_ms > MISSED_AFTER_MS
+        is_irregular = is_behind | (self.next_ms == 0)
+        if context.rewind.epoch:
+            is_irregular |= self.fire_ms <= context.rewind.ran_until_ms
+        has_own_catch_up = self._having(lambda traits: not traits.fires_latest_only)
+        self.fires_singly |= ticking & has_own_catch_up & (is_behind | is_missed)
+        self.fires_singly |= ticking & self.needs_tracking & is_irregular
+        if arrays.any_true(late := ticking & is_irregular & ~self.fires_singly):
+            self._catch_up(late)
+
+    def _catch_up(self, chosen: Mask) -> None:
+        """Moves jobs to their latest due tick, and records the ticks that they pass."""
+        context, step_of = self._context, cache(self._step)
+        fire_ms, next_ms = [], []
+        for job_key, schedule, tick_ms, jitter_ms in self._each(chosen):
+            step = step_of(schedule, tick_ms, context.now_ms - jitter_ms)
+            fire_ms.append(step.fire_ms if step else -1)
+            next_ms.append(step.next_ms if step else 0)
+            if step and step.passed:
+                timetable, last_ms = self._timetable(schedule), step.passed_last_ms
+                skipped.record_passed(context, timetable, job_key, tick_ms, last_ms, step.passed, jitter_ms=jitter_ms)
+        self.fire_ms[chosen], self.next_ms[chosen] = fire_ms, next_ms
+        self.fires_singly |= self.fire_ms < 0
+
+    def _step(self, schedule: int, tick_ms: int, until_ms: int) -> _Step | None:
+        """Returns the step from `tick_ms` to the latest tick up to `until_ms`.
+
+        Returns None if the tick table does not show which tick is the latest or how many are skipped, or if that tick
+        may have run before the clock was set back.
+        """
+        timetable = self._timetable(schedule)
+        fire_ms, before_ms, passed = timetable.latest(tick_ms, until_ms)
+        next_ms = timetable.after(fire_ms)
+        if (next_ms is None and timetable.is_cut_off(fire_ms, until_ms)) or not timetable.holds(tick_ms):
+            return None
+        if ran_ahead.any_has_run(self._context, fire_ms):
+            return None
+        return _Step(fire_ms, next_ms or 0, passed, before_ms)
+
+    def _record_overlaps(self) -> None:
+        if arrays.any_true(chosen := self.overlaps & ~self.fires_singly):
+            reason = execution_pb2.SKIP_REASON_OVERLAP
+            for job_key, schedule, tick_ms, _ in self._each(chosen):
+                skipped.record(self._context, self._timetable(schedule), job_key, reason, tick_ms, tick_ms, 1)
+
+    def _each(self, chosen: Mask) -> Iterator[tuple[bytes, int, int, int]]:
+        """Returns the key, the schedule, `fire_ms` and `jitter_ms` of each chosen job."""
+        return zip(
+            arrays.as_keys(self._heads.ids[chosen]),
+            self._heads["schedule"][chosen].tolist(),
+            self.fire_ms[chosen].tolist(),
+            self.jitter_ms[chosen].tolist(),
+            strict=True,
+        )
+
+    def _having(self, condition: Callable[[Traits], bool]) -> Mask:
+        if not any(map(condition, self._profiles.counts)):
+            return np.zeros(len(self._heads), np.bool_)
+        return self._profiles.each(condition).astype(np.bool_)
+
+    def _among(self, job_keys: set[bytes]) -> Mask:
+        return np.frombuffer(bytes(map(job_keys.__contains__, arrays.as_keys(self._heads.ids))), np.bool_)
+
+    def _timetable(self, schedule: int) -> Timetable:
+        if schedule not in self._timetables:
+            context = self._context
+            self._timetables[schedule] = context.ticks.timetable(context.catalog.schedule(keys.pack_small_id(schedule)))
+        return self._timetables[schedule]
