@@ -10,8 +10,9 @@ from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.tick_search import TickSearch
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import fire, restamp, retention, update
+from raftsched.state.commands import restamp, retention, update
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier import fire
 from raftsched.state.memory import profiles, tick_versions
 from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.state.rules.dependencies import instances
@@ -68,6 +69,14 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     return Taken.of(due.remove_named(context, id_columns.split(column, keys.DUE_BYTES)).items())
 
 
+_take_named = due.take_named
+
+
+def _take_named_early(context: ApplyContext, column: bytes) -> object:
+    with mock.patch.object(context, "now_ms", context.now_ms + 1_000):
+        return _take_named(context, column)
+
+
 def _scan_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
     return _scan(ahead, shards, now_ms + 300, fire_runs=fire_runs)
 
@@ -78,6 +87,7 @@ def _ahead_too_early() -> Iterator[None]:
     with (
         mock.patch.object(FireAhead, "scan", _scan_early),
         mock.patch.object(fire, "_take_ahead", _take_ahead),
+        mock.patch.object(due, "take_named", _take_named_early),
     ):
         yield
 

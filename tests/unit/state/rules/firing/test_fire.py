@@ -112,12 +112,12 @@ def test_executions_of_one_command_form_one_range(node: Node) -> None:
 
 
 @on_usual_path
-def test_a_mixed_batch_forms_one_range_for_each_lane(node: Node) -> None:
+def test_a_mixed_batch_gets_ids_in_the_order_of_its_jobs(node: Node) -> None:
     for number in range(12):
         node.create(queue=f"q{number % 3}")
     node.fire()
     assert node.machine.ready_by_queue == {"q0": 4, "q1": 4, "q2": 4}
-    assert len(node.table("ready")) == 3
+    assert [node.job(job).last_execution for job in range(1, 13)] == list(range(1, 13))
 
 
 def test_firing_stamps_the_next_tick_of_the_schedule(node: Node) -> None:
