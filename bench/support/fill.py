@@ -24,8 +24,7 @@ from raftsched.node.identity import Identity
 from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
-from raftsched.state.rules.due_index import due as due_index
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.environment import Store
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -170,11 +169,10 @@ def move_due(directory: Path, job_ids: Sequence[int], due_ms: int) -> None:
     """
     with closing(Store(directory)) as store:
         context = ApplyContext(store, NODE)
-        context.now_ms = keys.MAX_MS - 1
-        taken, _ = due_index.take(context, range(keys.SHARDS), len(job_ids))
-        job_keys = sorted(taken.jobs)
+        taken = context.due.take(range(keys.SHARDS), keys.MAX_MS, len(job_ids))
+        job_keys = sorted(arrays.as_keys(taken.jobs))
         assert b"".join(job_keys) == id_columns.pack_ids(job_ids), "these are not the earliest jobs"
-        due_index.put_jobs(context, job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
+        context.due.put_jobs(job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
         for at in range(0, len(job_keys), BATCH):
             some = job_keys[at : at + BATCH]
             job_rows = job_table.get_all(context.writer, some)

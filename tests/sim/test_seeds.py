@@ -12,8 +12,7 @@ import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.state.rules.dependencies import one_off_successes
-from raftsched.state.rules.due_index import due
-from raftsched.store import rows
+from raftsched.store.due import spans
 from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
 from tests.sim.faults import upgrades
@@ -57,10 +56,10 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
         missed.add(name)
         monkeypatch.setattr(owner, name, watched)
 
-    expect(due, "count_of", lambda value: value.startswith(rows.DUE_RETRY) and len(value) > 1)
+    expect(spans, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
     expect(one_off_successes, "spawn_downstreams", lambda _context, met: len(met) > 1)
-    expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._dominant.intersection(lanes))
+    expect(FireAhead, "_pick", lambda ahead, scanned: ahead._dominant.intersection(scanned.lanes))
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
     for seed in range(1, 6):
         simulate(seed, settings=settings)

@@ -14,20 +14,17 @@ The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
   soon fire anyway, and picking them from among the other rows would cost more than firing all rows in order.
 """
 
-import heapq
-from collections import Counter
 from collections.abc import Sequence
 
 from raftsched.dispatch.ports import Clock, MachineViews
+from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.lanes import FULL
-from raftsched.store import keys
+from raftsched.store.due import spans
 
 # The most rows that one step scans, which takes about 10 ms.
 STEP_ROWS = 10_000
 # The most rows that one read returns, and that one step picks.
 CHUNK_ROWS = 2_000
-# The fixed cost of one read, expressed in rows.
-READ_COST_ROWS = 20
 # The least time from the start of one pass to the start of the next.
 PASS_EVERY_S = 0.1
 # A pass starts this long before the due time at which the previous one ended, because a job that was created since may
@@ -36,9 +33,9 @@ LOOK_BACK_MS = 1_000
 # A backlogged lane *runs low* when its ready executions fall below this fraction of FULL. The restart that this causes
 # is delayed by REST_PER_ROW_S for each row scanned so far, which limits rescanning to 5 % of the time.
 LOW_FRACTION, REST_PER_ROW_S = 0.25, 0.000_02
-# The sample for finding dominant lanes is the first FRONT_ROWS rows of each of this node's shards, as far as they are
-# due in the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
-DOMINANT_FRACTION, FRONT_ROWS = 0.125, 32
+# The sample for finding dominant lanes is the FRONT_ROWS oldest rows of this node's shards, as far as they are due in
+# the same second as the oldest row. A lane is dominant if it has at least DOMINANT_FRACTION of that sample.
+DOMINANT_FRACTION, FRONT_ROWS = 0.125, 2_000
 
 
 class FireAhead:
@@ -62,8 +59,8 @@ class FireAhead:
         self._skipped: set[bytes] = set()
         # The lanes that are skipped only because they dominate the oldest rows.
         self._dominant: set[bytes] = set()
-        # A min-heap with (due second, key) of each shard's next row to scan. It is empty between passes.
-        self._heads: list[tuple[int, bytes]] = []
+        # The position of the next row to scan, which is the same for all shards. It is None between passes.
+        self._position: bytes | None = None
         # The time at which the latest pass began, or None after a reset. A pass covers only the rows due by then.
         self._began_ms: int | None = None
         # The monotonic time before which no new pass begins.
@@ -81,12 +78,12 @@ class FireAhead:
     @property
     def is_scanning(self) -> bool:
         """Whether a pass is in progress."""
-        return bool(self._heads)
+        return bool(self._position)
 
     @property
     def wait_s(self) -> float:
         """The seconds until `scan` has more work."""
-        return 0.0 if self._heads or self._retry_keys else max(0.0, self._next_pass_s - self._clock.monotonic())
+        return 0.0 if self._position or self._retry_keys else max(0.0, self._next_pass_s - self._clock.monotonic())
 
     def backlogged_lanes_have(self, enough: int) -> bool:
         """Whether there are backlogged lanes, and each has at least `enough` ready executions.
@@ -104,25 +101,21 @@ class FireAhead:
         if self._retry_keys:
             again, self._retry_keys = self._retry_keys, []
             return again
-        if not self._heads and self._clock.monotonic() >= self._next_pass_s:
+        if not self._position and self._clock.monotonic() >= self._next_pass_s:
             if not fire_runs and self._clock.monotonic() >= self._restart_not_before_s and self._has_low_lane():
                 self.reset()
             self._update_dominant_lanes(shards if fire_runs else (), now_ms)
-            self._begin(shards, now_ms)
-        began_ms = self._began_ms or 0
+            self._begin(now_ms)
         picked: list[bytes] = []
         left = STEP_ROWS
-        while self._heads and left > 0 and len(picked) < CHUNK_ROWS:
-            _, start = heapq.heappop(self._heads)
-            # The shards are merged by due second: this shard is read only to the end of the second in which the next
-            # row of any other shard is due.
-            until_ms = min(began_ms, self._heads[0][0] * 1_000 + 999) if self._heads else began_ms
-            scanned = self._machine.scan_due(start, until_ms, CHUNK_ROWS - len(picked))
-            picked += self._pick(scanned.keys, scanned.lanes)
-            left -= len(scanned.keys) + READ_COST_ROWS
-            self._restart_not_before_s += len(scanned.keys) * REST_PER_ROW_S
-            if scanned.following is not None:
-                self._push(scanned.following, began_ms)
+        # Each read seeks in every shard, so the step ends before its reads get small.
+        while self._position and left > 0 and 2 * len(picked) <= CHUNK_ROWS:
+            limit = CHUNK_ROWS - len(picked)
+            scanned = self._machine.scan_due(shards, self._position, self._began_ms or 0, limit)
+            picked += self._pick(scanned)
+            left -= limit
+            self._restart_not_before_s += len(scanned.entries.jobs) * REST_PER_ROW_S
+            self._position = scanned.following
         return picked
 
     def fired(self, asked: Sequence[bytes], count: int) -> None:
@@ -155,30 +148,16 @@ class FireAhead:
         """Returns the lanes that have at least DOMINANT_FRACTION of the rows sampled from the oldest due second."""
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
-        samples = [self._machine.scan_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
-        counts = Counter(lane for scanned in samples for lane in scanned.lanes)
-        least = DOMINANT_FRACTION * counts.total()
+        counts = self._machine.scan_due(shards, b"", until_ms, FRONT_ROWS).counts()
+        least = DOMINANT_FRACTION * sum(counts.values())
         return {lane for lane, count in counts.items() if count >= least}
 
-    def _begin(self, shards: Sequence[int], now_ms: int) -> None:
+    def _begin(self, now_ms: int) -> None:
         self._next_pass_s = self._clock.monotonic() + PASS_EVERY_S
         from_ms = max(0, self._began_ms - LOOK_BACK_MS) if self._began_ms is not None else 0
         self._began_ms = now_ms
-        for shard in shards:
-            scanned = self._machine.scan_due(keys.due_from(shard, from_ms), now_ms, 0)
-            if scanned.following is not None:
-                self._push(scanned.following, now_ms)
+        self._position = spans.position_at(from_ms)
 
-    def _push(self, key: bytes, until_ms: int) -> None:
-        due_ms = keys.due_ms_of(key)
-        if due_ms <= until_ms:
-            heapq.heappush(self._heads, (due_ms // 1_000, key))
-
-    def _pick(self, due_keys: Sequence[bytes], lanes: Sequence[bytes]) -> list[bytes]:
-        wanted = set()
-        for lane in set(lanes) - self._skipped:
-            if self._machine.ready_in(lane) >= FULL:
-                self._skipped.add(lane)
-            else:
-                wanted.add(lane)
-        return [key for key, lane in zip(due_keys, lanes, strict=True) if lane in wanted] if wanted else []
+    def _pick(self, scanned: DueLanes) -> list[bytes]:
+        self._skipped.update(lane for lane in scanned.lanes if self._machine.ready_in(lane) >= FULL)
+        return scanned.keys_except(self._skipped)

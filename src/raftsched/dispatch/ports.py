@@ -28,8 +28,8 @@ class MachineViews(Protocol):
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None: ...
 
-    def scan_due(self, start: bytes, until_ms: int, limit: int) -> DueLanes:
-        """Returns up to `limit` due rows of one shard, from the key `start` up to `until_ms`, with their lanes."""
+    def scan_due(self, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
+        """Returns up to `limit` due entries, from the position `start` up to `until_ms`, with their lanes."""
 
     def ready_in(self, lane: bytes) -> int:
         """Returns the number of ready executions in a lane."""

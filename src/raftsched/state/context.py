@@ -35,6 +35,8 @@ from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
+from raftsched.store.due.writing import DueIndex
+from raftsched.store.earlier.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs.names import NameWriter
@@ -123,7 +125,7 @@ class ApplyContext:
     def raise_level_to(self, level: int) -> None:
         """Switches to a new cluster level, which selects behaviour and stored formats.
 
-        This replaces `executions`, `feed` and `names`, so no other object may cache them across commands.
+        This replaces `due`, `executions`, `feed` and `names`, so no other object may cache them across commands.
         """
         # The old `executions` may have buffered changes to the execution index. If those were written later, they
         # would overwrite what the new `executions` has changed in the meantime.
@@ -138,12 +140,14 @@ class ApplyContext:
         executions, feed, names = _WRITERS_OF_LEVEL.get(level, (Executions, Feed, NameWriter))
         self.feed: Feed = feed(self.writer, self.catalog)
         self.catalog.use_interner(Interner if level >= levels.LEVEL_4 else WholeProfileInterner)
+        self.due = DueIndex(self.writer) if level >= levels.LEVEL_4 else DueIndexOfLevel3(self.writer)
         self.names: NameWriter = names(self.writer)
         self.executions: Executions = executions(self.writer, self.feed)
 
     def flush(self) -> None:
         """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""
         self.executions.flush()
+        self.due.flush()
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
         """Returns the ready queue for executions with this suspicion.

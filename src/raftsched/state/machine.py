@@ -38,7 +38,7 @@ from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules import audit
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.state.rules.dependencies import work_queue
-from raftsched.state.rules.due_index import due, due_lanes
+from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
 from raftsched.state.rules.metrics import queue_history, stored_counts
 from raftsched.state.rules.requests import pinned_names, request_ids
@@ -301,15 +301,14 @@ class Machine:
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         """Returns the earliest due time in these shards of the due index; None if they are empty."""
-        return due.next_due_ms(self._context, shards)
+        return self._context.due.next_due_ms(shards)
 
-    def scan_due(self, start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
-        """Returns up to `limit` rows of one shard of the due index, with the lanes that their executions will join.
+    def scan_due(self, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> due_lanes.DueLanes:
+        """Returns up to `limit` entries of the due index, with the lanes that their executions will join.
 
-        The scan runs from the key `start` to the due time `until_ms`, regardless of the current time. It costs about a
-        microsecond a row.
+        The scan runs from the position `start` to the due time `until_ms`, regardless of the current time.
         """
-        return due_lanes.scan(self._context, start, until_ms, limit)
+        return due_lanes.scan(self._context, shards, start, until_ms, limit)
 
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         """Returns (oldest execution id, lane) for each of a queue's lanes that has executions in a mixed range.

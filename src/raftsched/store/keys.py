@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 SHARDS = 32
-# Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a row of the due index.
+# Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a span of the due index.
 ADJACENT_IDS = 64
 ID_BYTES = 8
 SMALL_ID_BYTES = 4
@@ -48,7 +48,7 @@ def unpack_small_id(key: bytes) -> int:
     return int(_SMALL_ID.unpack(key)[0])
 
 
-# due: (shard u16, due_ms u64, execution u64, job u64) -> the row's kind, see rows.py
+# due: (shard u16, due_ms u64, execution u64, job u64) -> a chunk that begins with this entry, see due/spans.py
 # This is the due index. `execution` is 0 unless the row is a retry. The shard comes first, so a shard's earliest row
 # takes one seek, and its due rows form one range. `execution` comes before `job`, so jobs that are due at the same time
 # are contiguous, with no retry between them.

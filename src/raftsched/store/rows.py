@@ -60,8 +60,8 @@ TICKING_STATES = (JOB_WAITING, JOB_AWAITING_TICKS, JOB_PAUSED)
 # A recurring job whose schedule has ended, or that has run max_runs times.
 JOB_COMPLETED = 6
 
-# due: key -> kind u8 (a one-off's occurrence, a recurring job's tick, or a retry), and optionally count u8
-# With a count, the row covers that many jobs with consecutive ids, starting at the job in its key.
+# due: see due/spans.py. An entry's kind says whether it is a one-off's occurrence, a recurring job's tick, or a retry.
+# A row's value begins with the kind of its first entry and a count.
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"

@@ -15,12 +15,12 @@ from raftsched.state.machine import Machine
 from raftsched.state.queries.audit import retirement
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
-from raftsched.state.rules.due_index import due
 from raftsched.store import keys
 from raftsched.v1 import explain_pb2, job_pb2, queue_pb2
 from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
+from tests.unit.state.support.due_entries import due_entries
 
 QUEUE = "default"
 _JOBS_PER_CHECK = 4
@@ -64,9 +64,7 @@ class OnCall:
     def check(self, machine: Machine) -> None:
         """Compares one node's backlog figures and explanations with its rows. Raises Violation."""
         view, now_ms = machine.view(), machine.now_ms
-        overdue = sum(
-            len(due.keys_of_row(row)) for row in view.cursor(view.tables.due) if keys.due_ms_of(row[0]) <= now_ms
-        )
+        overdue = sum(keys.due_ms_of(key) <= now_ms for key, _ in due_entries(view))
         if count_load(view, now_ms, 1).overdue != overdue:
             raise Violation(f"the load does not show the {overdue} that are overdue")
         context = ExplainContext(view, machine, now_ms, "UTC")

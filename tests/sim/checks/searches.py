@@ -10,13 +10,13 @@ from raftsched.api.jobs.messages import timestamp
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import executions, jobs
-from raftsched.state.rules.due_index import due
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.world.timeline import Violation
+from tests.unit.state.support.due_entries import due_entries
 from tests.unit.state.support.searches import all_pages, change_ms, check_index
 
 _STATES: Any = execution_pb2.ExecutionState.values()[1:]
@@ -105,9 +105,8 @@ def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, byt
 def _check_jobs(view: View, rng: random.Random) -> None:
     due_ms = {
         keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key)
-        for row in view.cursor(view.tables.due)
-        if not row[1].startswith(rows.DUE_RETRY)
-        for key in due.keys_of_row(row)
+        for key, kind in due_entries(view)
+        if kind != rows.DUE_RETRY
     }
     wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))
     right = [

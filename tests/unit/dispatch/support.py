@@ -10,6 +10,8 @@ from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
+from raftsched.store import arrays
+from raftsched.store.due import spans
 from raftsched.store.meta import meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
@@ -84,8 +86,8 @@ class Views:
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         return self.due_ms if shards else None
 
-    def scan_due(self, _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
-        return DueLanes([], [], None)
+    def scan_due(self, _shards: Sequence[int], _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
+        return DueLanes(spans.NO_ENTRIES, [], arrays.ints(()), None)
 
     def ready_in(self, _lane: bytes) -> int:
         return 0

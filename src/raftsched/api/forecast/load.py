@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+import numpy as np
+
 from raftsched.api.schedules.preview import plan_of, runs_left
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.jitter import mix64
@@ -19,14 +21,15 @@ from raftsched.state.queries.backlogs import SHARD_ORDER
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile, jitter_of
 from raftsched.state.rules.occurrences.calendars import calendar_finder
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.due import reading
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 
 MINUTE_MS = 60_000
-# No further shard is read after this many rows. One row can hold many jobs with consecutive ids and the same due time,
+# No further shard is read after this many spans. A span has up to 64 jobs with consecutive ids and the same due time,
 # so even two million jobs that are due together stay below this limit.
-MAX_ROWS = 40_000
+MAX_SPANS = 40_000
 MAX_SAMPLED_JOBS = 5_000
 # The budget for computing later ticks, and (below) the cost of one job and one schedule. The unit is roughly a
 # microsecond.
@@ -61,11 +64,11 @@ class _Series(NamedTuple):
 def count_load(view: View, now_ms: int, minutes: int) -> Load:
     """Returns the forecast for the next `minutes` minutes.
 
-    Reads whole shards of the due index until MAX_ROWS is reached, and extrapolates from those to all shards.
+    Reads whole shards of the due index until MAX_SPANS is reached, and extrapolates from those to all shards.
     """
     count = _Count(view, now_ms, minutes)
     shards = 0
-    while shards < keys.SHARDS and count.work < MAX_ROWS:
+    while shards < keys.SHARDS and count.work < MAX_SPANS:
         count.read_shard(SHARD_ORDER[shards])
         shards += 1
     is_exact = count.add_later_ticks() and shards == keys.SHARDS
@@ -92,26 +95,23 @@ class _Count:
         self.by_minute = [0.0] * minutes
         self.overdue = 0
         self.work = 0
-        # The due-index keys of the recurring jobs. `_places[i]` is the number of jobs in the rows before key i, and its
-        # last element is the total.
-        self._recurring: list[bytes] = []
+        # The first job of each span of recurring jobs. `_places[i]` is the number of jobs before span i, and its last
+        # element is the total.
+        self._recurring: list[int] = []
         self._places = [0]
         self._cron_ticks: dict[tuple[bytes, int], Sequence[int]] = {}
 
     def read_shard(self, shard: int) -> None:
-        cursor, end = self._view.cursor(self._view.tables.due), keys.due_from(shard, self._end_ms)
-        for key, value in cursor.iternext() if cursor.set_range(keys.due_shard(shard)) else ():
-            if key >= end:
-                return
-            due_ms, jobs = int.from_bytes(key[keys.DUE_MS]), value[rows.DUE_COUNT] if len(value) > 1 else 1
-            if due_ms <= self._now_ms:
-                self.overdue += jobs
-            else:
-                self.by_minute[(due_ms - self._start_ms) // MINUTE_MS] += jobs
-            if value[rows.DUE_KIND] == rows.DUE_TICK:
-                self._recurring.append(key)
-                self._places.append(self._places[-1] + jobs)
-            self.work += 1
+        found = reading.spans_until(self._view, shard, self._end_ms - 1)
+        sizes, is_ahead = arrays.ints(found["size"]), found["due_ms"] > self._now_ms
+        self.overdue += int(sizes[~is_ahead].sum())
+        minutes = (found["due_ms"][is_ahead] - self._start_ms) // MINUTE_MS
+        for minute, jobs in enumerate(np.bincount(minutes, sizes[is_ahead]).tolist()):
+            self.by_minute[minute] += jobs
+        is_tick = found["kind"] == ord(rows.DUE_TICK)
+        self._recurring += found["job"][is_tick].tolist()
+        self._places += (self._places[-1] + sizes[is_tick].cumsum()).tolist()
+        self.work += len(found)
 
     def add_later_ticks(self) -> bool:
         """Adds the ticks after each recurring job's next tick.
@@ -142,7 +142,7 @@ class _Count:
     def _series(self, place: int) -> _Series:
         """Returns the _Series of the recurring job at position `place` among all recurring jobs that were read."""
         view, at = self._view, bisect_right(self._places, place) - 1
-        job = keys.unpack_id(self._recurring[at][keys.DUE_JOB]) + place - self._places[at]
+        job = self._recurring[at] + place - self._places[at]
         job_row = job_table.get(view, keys.pack_id(job))
         assert job_row is not None, "the due index names a missing job"
         profile = get_profile(view, job_row[rows.JOB_PROFILE])

@@ -10,22 +10,22 @@ from itertools import accumulate, chain, islice
 import lmdb
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
-from raftsched.state.rules.due_index.due import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
 from raftsched.store import keys
+from raftsched.store.earlier import due_rows
+from raftsched.store.earlier.due_rows import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
 
 
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
     """Removes up to `limit` jobs and retries that are due. Returns them, and whether more are due.
 
-    `due.take` merges the shards by exact time and id. This function orders them only by second, and within each second
-    empties one shard before it starts the next.
+    `due_rows.take` merges the shards by exact time and id. This function orders them only by second, and within each
+    second empties one shard before it starts the next.
     """
     cursor = context.writer.cursor(context.tables.due)
     now_ms = context.now_ms
     heads = []
     for shard in shards:
-        due_ms = due.head_ms(cursor, shard)
+        due_ms = due_rows.head_ms(cursor, shard)
         if due_ms is not None and due_ms <= now_ms:
             heads.append((due_ms // 1000, shard, due_ms))
     heapq.heapify(heads)
@@ -36,15 +36,15 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
         heapq.heappop(heads)
         # This shard is read up to the end of the second in which the next shard has a due row.
         until_ms = min(now_ms, heads[0][0] * 1000 + 999) if heads else now_ms
-        due_rows, count, following_ms = _read_range(cursor, shard, due_ms, until_ms, left)
-        found.append(due_rows)
+        in_range, count, following_ms = _read_range(cursor, shard, due_ms, until_ms, left)
+        found.append(in_range)
         left -= count
         if following_ms is not None and following_ms <= now_ms:
             heapq.heappush(heads, (following_ms // 1000, shard, following_ms))
     for adjacent_rows in found:
         context.writer.delete_adjacent(context.tables.due, [key for key, _ in adjacent_rows])
         if left < 0 and adjacent_rows is found[-1]:
-            adjacent_rows[-1] = due.cut(context, adjacent_rows[-1], -left)
+            adjacent_rows[-1] = due_rows.cut(context.writer, adjacent_rows[-1], -left)
     return Taken.of(chain.from_iterable(found)), left < 0 or bool(heads)
 
 
@@ -66,13 +66,13 @@ def _read_range(
         if not read:
             return found, total, None
         inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
-        totals = list(accumulate((due.count_of(value) for _, value in inside), initial=total))
+        totals = list(accumulate((due_rows.count_of(value) for _, value in inside), initial=total))
         # The rows after the one that reaches the limit are not used.
         used = min(bisect_left(totals, limit), len(inside))
         found += inside[:used]
         total = totals[used]
         if used < len(read):
-            return found, total, due.ms_if_of_shard(read[used][0], shard)
+            return found, total, due_rows.ms_if_of_shard(read[used][0], shard)
         chunk *= CHUNK_GROWTH
     following = next(iterator, None)
-    return found, total, due.ms_if_of_shard(following[0], shard) if following is not None else None
+    return found, total, due_rows.ms_if_of_shard(following[0], shard) if following is not None else None

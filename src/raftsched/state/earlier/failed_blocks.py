@@ -13,13 +13,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, failures, lease_blocks, run_times
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
+from raftsched.store.earlier import columns, due_rows, groups
 from raftsched.store.earlier.columns import Segment
 from raftsched.store.earlier.executions import is_kept_in_columns
 from raftsched.store.earlier.groups import Group, RowGroup
@@ -160,7 +159,7 @@ def _write(context: ApplyContext, failed: Sequence[Group], classes: Sequence[str
     worker = attempts.worker_of(context, batch.first("session"))
     _record_attempts(context, failed, AttemptRow(0, outcome, 0, 0, 0, worker, classes[0] if classes else "", ""))
     context.executions.earlier.put_groups(failed, ended_by_ms=context.now_ms)
-    due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
+    due_rows.put_retries(context.writer, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
     dead = groups.segments([one for one in failed if one.status == ExecutionState.DEAD_LETTER])
     for one in dead:
         failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)

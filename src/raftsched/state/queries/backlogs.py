@@ -6,21 +6,24 @@ expensive count for a while.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from itertools import takewhile
+from collections.abc import Collection, Iterator, Mapping
+
+import numpy as np
 
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile, lane_of
 from raftsched.state.scheduler.queues import Backlog, Queues, QueueStats
-from raftsched.store import keys, rows
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Records
+from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 from raftsched.store.jobs import job_table
 
-# No further shard is read after this many due rows. Jobs with consecutive ids and the same due time share a row, so two
-# million such jobs need fewer rows than this.
-MAX_ROWS = 40_000
-# The budget for each of the two samples in `_UnfiredEstimate`, in roughly microseconds. A job costs 1, and a due row
+# No further shard is read after this many spans. Jobs with consecutive ids and the same due time share a span, so two
+# million such jobs need fewer spans than this.
+MAX_SPANS = 40_000
+# The budget for each of the two samples in `_UnfiredEstimate`, in roughly microseconds. A job costs 1, and a span
 # costs _ROW_WORK.
 SAMPLE_WORK = 15_000
 _ROW_WORK = 3
@@ -93,16 +96,12 @@ def unfired_lanes(view: View, queues: Collection[str], now_ms: int) -> Iterator[
             yield lane_of(view, profile), round(jobs)
 
 
-def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
-    """Returns the due rows and the number of shards read. Stops after the shard in which MAX_ROWS is reached."""
-    found: list[tuple[bytes, bytes]] = []
-    cursor, shards = view.cursor(view.tables.due), 0
-    while shards < keys.SHARDS and len(found) < MAX_ROWS:
-        end = keys.due_until(SHARD_ORDER[shards], now_ms), b""
-        if cursor.set_range(keys.due_shard(SHARD_ORDER[shards])):
-            found += takewhile(end.__gt__, cursor.iternext())
-        shards += 1
-    return found, shards
+def due_spans(view: View, now_ms: int) -> tuple[Records, int]:
+    """Returns the due spans and the number of shards read. Stops after the shard in which MAX_SPANS is reached."""
+    found: list[Records] = []
+    while len(found) < keys.SHARDS and sum(map(len, found)) < MAX_SPANS:
+        found.append(reading.spans_until(view, SHARD_ORDER[len(found)], now_ms))
+    return np.frombuffer(b"".join(one.tobytes() for one in found), spans.SPAN), len(found)
 
 
 class _UnfiredEstimate:
@@ -114,30 +113,30 @@ class _UnfiredEstimate:
         # The same jobs as `unfired`, by the key of their profile.
         self.by_profile: dict[bytes, float] = {}
         self.since_ms: dict[str, int] = {}
-        found, shards = due_rows(view, now_ms)
+        found, shards = due_spans(view, now_ms)
         self.work = len(found) // 2
-        sizes = [value[rows.DUE_COUNT] if len(value) > 1 else 1 for _, value in found]
-        # Full and partly filled rows are sampled separately. A queue with few due jobs rarely fills a row, so the many
-        # full rows of another queue's backlog cannot crowd it out of the sample.
+        sizes = arrays.ints(found["size"])
+        # Full and shorter spans are sampled separately. A queue with few due jobs rarely fills a span, so the many
+        # full spans of another queue's backlog cannot crowd it out of the sample.
         for is_full in (True, False):
-            places = [at for at, size in enumerate(sizes) if (size == keys.ADJACENT_IDS) == is_full]
-            total = sum(map(sizes.__getitem__, places))
-            if sample := places[:: 1 + (total + _ROW_WORK * len(places)) // SAMPLE_WORK]:
-                weight = total / sum(map(sizes.__getitem__, sample)) * keys.SHARDS / shards
-                self._add([(found[at][0], sizes[at]) for at in sample], weight)
+            (places,) = ((sizes == keys.ADJACENT_IDS) == is_full).nonzero()
+            if total := int(sizes[places].sum()):
+                sample = places[:: 1 + (total + _ROW_WORK * len(places)) // SAMPLE_WORK]
+                weight = total / int(sizes[sample].sum()) * keys.SHARDS / shards
+                self._add(spans.each(found.take(sample).tobytes()), weight)
 
-    def _add(self, sample: Sequence[tuple[bytes, int]], weight: float) -> None:
+    def _add(self, sample: Iterator[spans.Span], weight: float) -> None:
         view = self._view
         jobs: Counter[bytes] = Counter()
         since_ms: dict[bytes, int] = {}
-        for key, size in sample:
-            self.work += _ROW_WORK + size
+        for span in sample:
+            self.work += _ROW_WORK + span.size
             # The job may be missing, because a deleted job's retry can still be in the due index.
-            if job_rows := job_table.get_many(view, consecutive_keys(key[keys.DUE_JOB], size)):
+            if job_rows := job_table.get_many(view, consecutive_keys(keys.pack_id(span.job), span.size)):
                 profiles = [job_row[rows.JOB_PROFILE] for _, job_row in job_rows]
                 jobs.update(profiles)
                 # A job that was created with a time long past has been waiting only since its creation.
-                began_ms = max(keys.due_ms_of(key), rows.number_at(job_rows[0][1], rows.JOB_CREATED_MS))
+                began_ms = max(span.due_ms, rows.number_at(job_rows[0][1], rows.JOB_CREATED_MS))
                 since_ms.update({one: min(began_ms, since_ms.get(one, began_ms)) for one in set(profiles)})
         for profile, count in jobs.items():
             self.work += _ROW_WORK

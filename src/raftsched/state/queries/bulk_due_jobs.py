@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
-from raftsched.state.queries.backlogs import due_rows
+from raftsched.state.queries.backlogs import due_spans
 from raftsched.state.queries.jobs import get_profile, jitter_of, last_execution_row
 from raftsched.state.queries.search import jobs
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, ExecutionMatcher
@@ -30,10 +30,10 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
         return None
     if wanted.states and int(ExecutionState.PENDING) not in wanted.states:
         return None
-    found, shards = due_rows(view, due_ms)
+    found, shards = due_spans(view, due_ms)
     first, last = 1, view.state().jobs
     if shards == keys.SHARDS:
-        ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
+        ids = found["job"][found["execution"] == 0].tolist()
         first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.ADJACENT_IDS)
     if matcher.jobs:
         # A filter by name matches all jobs that have had the name, but only the newest of them can still be due.

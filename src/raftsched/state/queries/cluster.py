@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from raftsched.store import keys, rows
+from raftsched.store.due import reading
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
 from raftsched.store.jobs import job_table
@@ -60,17 +61,7 @@ def kept(view: View) -> Kept:
 
 def oldest_due_ms(view: View) -> int | None:
     """Returns the earliest due time of any job or retry, past or future; None if the due index is empty."""
-    cursor = view.cursor(view.tables.due)
-    earliest: int | None = None
-    for shard in range(keys.SHARDS):
-        prefix = keys.due_shard(shard)
-        if not cursor.set_range(prefix):
-            break
-        key = cursor.key()
-        if key.startswith(prefix):
-            due_ms = keys.due_ms_of(key)
-            earliest = due_ms if earliest is None else min(earliest, due_ms)
-    return earliest
+    return reading.first_ms(view, range(keys.SHARDS))
 
 
 def queue_names(view: View, limit: int) -> list[str]:

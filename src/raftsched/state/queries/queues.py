@@ -16,6 +16,7 @@ from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.queries.search.steps import take
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.store import keys, rows
+from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
 from raftsched.store.id_ranges import consecutive_keys
 from raftsched.store.jobs import job_table
@@ -105,24 +106,18 @@ def count_scheduled(view: View, queue: str, now_ms: int) -> Count:
     """
     is_of_queue = cache(lambda profile: get_profile(view, profile).queue == queue)
     number = work = 0
-    for key, value in _rows_ahead(view, now_ms):
+    for span in _spans_ahead(view, now_ms):
         if work >= MAX_COUNT_WORK:
             return Count(number, is_partial=True)
         work += _ROW_WORK
-        if value[rows.DUE_KIND] != rows.DUE_RETRY:
-            size = value[rows.DUE_COUNT] if len(value) > 1 else 1
-            job_rows = job_table.get_many(view, consecutive_keys(key[keys.DUE_JOB], size))
+        if span.kind != rows.DUE_RETRY:
+            job_rows = job_table.get_many(view, consecutive_keys(keys.pack_id(span.job), span.size))
             known = is_of_queue.cache_info().currsize
             number += sum(is_of_queue(job_row[rows.JOB_PROFILE]) for _, job_row in job_rows)
-            work += size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)
+            work += span.size + _ROW_WORK * (is_of_queue.cache_info().currsize - known)
     return Count(number, is_partial=False)
 
 
-def _rows_ahead(view: View, now_ms: int) -> Iterator[tuple[bytes, bytes]]:
-    cursor = view.cursor(view.tables.due)
+def _spans_ahead(view: View, now_ms: int) -> Iterator[spans.Span]:
     for shard in range(keys.SHARDS):
-        prefix = keys.due_shard(shard)
-        for key, value in cursor.iternext() if cursor.set_range(keys.due_until(shard, now_ms)) else ():
-            if not key.startswith(prefix):
-                break
-            yield key, value
+        yield from reading.each_span(view, shard, spans.position_at(now_ms + 1))

@@ -23,7 +23,7 @@ MINUTE = timedelta(minutes=1)
 async def test_a_queue_is_emptied_while_jobs_keep_firing(
     api: Api, harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
 ) -> None:
-    monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
+    monkeypatch.setattr(backlogs, "MAX_SPANS", max_rows)
     monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
     monkeypatch.setattr(service, "SLICE_COST", 100)
     client = harness.client

@@ -21,7 +21,6 @@ from raftsched.state.results import (
     Result,
     SessionOpened,
 )
-from raftsched.state.rules.due_index import due
 from raftsched.state.scheduler.limits import _is_of_tenant, slots_of
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
@@ -33,6 +32,7 @@ from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
+from tests.unit.state.support.due_entries import due_entries
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.queue_stats import check_queue_stats
 from tests.unit.state.support.searches import check_index
@@ -310,7 +310,7 @@ class Node:
             reader = ExecutionReader(Writer(self.store))
             return [(key, result) for key, _ in reader.scan() if (result := reader.result(key)[1:])]
         if name == "due":
-            return [(key, row[1][:1]) for row in self._stored(name) for key in due.keys_of_row(row)]
+            return due_entries(self.machine.view())
         return self._stored(name)
 
     def dump(self) -> dict[str, list[tuple[bytes, bytes]]]:

@@ -9,8 +9,10 @@ from dataclasses import replace
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.row_budget import Budget
 from raftsched.state.scheduler.limits import slot_of_row
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.due import spans
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -62,21 +64,29 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     context.writer.written_rows += len(moved)
 
 
-def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> None:
-    """Moves back the end of each backoff or snooze in a row of the due index."""
-    if value.startswith(rows.DUE_RETRY):
-        for its_key in due.keys_of_row((key, value)):
-            _move_retry(context, its_key)
+def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> bool:
+    """Moves back the end of each backoff or snooze in a row of the due index. Returns True if it stopped early."""
+    chunk = spans.chunk_of(key, value)
+    if rows.DUE_RETRY not in chunk[spans.KINDS]:
+        return False
+    budget, has_moved = Budget(context.writer), False
+    for span in spans.each(chunk):
+        # The next call starts at the same row, so it only gets further if this one has repaired something.
+        if has_moved and budget.is_spent:
+            return True
+        for job in span.jobs if span.kind == rows.DUE_RETRY else ():
+            has_moved |= _move_retry(context, span.key_of(job))
+    return False
 
 
-def _move_retry(context: ApplyContext, key: bytes) -> None:
+def _move_retry(context: ApplyContext, key: bytes) -> bool:
     execution_key = key[keys.DUE_EXECUTION]
     (execution_row,) = context.executions.get_all([execution_key])
     context.writer.written_rows += 1
     execution = rows.ExecutionRow.unpack(execution_row)
     excess_ms = context.rewind.excess_ms(max(execution.leased_ms, execution.ended_ms), context.now_ms)
     if not excess_ms:
-        return
+        return False
     # An attempt that was leased before the rewind may have failed after it. Its retry time is then already correct.
     is_correct = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
     retry_ms = execution.changed_ms if is_correct else max(context.now_ms, execution.changed_ms - excess_ms)
@@ -85,6 +95,7 @@ def _move_retry(context: ApplyContext, key: bytes) -> None:
     context.executions.put(
         execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms), same_state=True
     )
+    return True
 
 
 def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:

@@ -6,7 +6,8 @@ from heapq import merge
 from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
 from raftsched.store import keys, rows
-from raftsched.store.cursors import end_keys
+from raftsched.store.cursors import rows_beyond
+from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
@@ -44,9 +45,7 @@ def by_next_run(view: View, wanted: job_pb2.JobFilter, after: tuple[int, int]) -
 
 def due_span_ms(view: View) -> tuple[int, int]:
     """Returns the earliest and the latest time in the due index; zeros if it is empty."""
-    cursor = view.cursor(view.tables.due)
-    times_ms = [keys.due_ms_of(key) for shard in range(keys.SHARDS) for key in end_keys(cursor, keys.due_shard(shard))]
-    return min(times_ms, default=0), max(times_ms, default=0)
+    return reading.first_ms(view, range(keys.SHARDS)) or 0, reading.last_ms(view) or 0
 
 
 def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:
@@ -62,21 +61,14 @@ def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterato
 
 def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[int, int]]:
     """Yields the (due time, id) of each of a shard's jobs that comes after `after`, in order."""
-    after_ms, after_id = after
-    cursor = view.cursor(view.tables.due)
-    # Jobs with consecutive ids share a row under the first one's key, so the seek starts at the lowest id that such a
-    # row could have.
-    first_key = keys.pack_id(after_id - after_id % keys.ADJACENT_IDS)
-    has_row = cursor.set_range(keys.due_from(shard, after_ms)[: keys.DUE_JOB.start] + first_key)
-    while has_row and cursor.key().startswith(keys.due_shard(shard)):
-        due_ms = keys.due_ms_of(cursor.key())
-        if cursor.value().startswith(rows.DUE_RETRY):
-            jobs = range(_RETRIES, _RETRIES + 1)
-            has_row = cursor.set_range(keys.due_until(shard, due_ms))
-        else:
-            first, value = keys.unpack_id(cursor.key()[keys.DUE_JOB]), cursor.value()
-            jobs = range(first, first + (value[rows.DUE_COUNT] if len(value) > rows.DUE_COUNT else 1))
-            has_row = cursor.next()
+    later = reading.each_span(view, shard, spans.position_at(*after))
+    while span := next(later, None):
+        jobs = span.jobs
+        if span.kind == rows.DUE_RETRY:
+            jobs, later = (
+                range(_RETRIES, _RETRIES + 1),
+                reading.each_span(view, shard, spans.position_at(span.due_ms + 1)),
+            )
         for job in jobs:
-            if (due_ms, job) > after:
-                yield due_ms, job
+            if (span.due_ms, job) > after:
+                yield span.due_ms, job

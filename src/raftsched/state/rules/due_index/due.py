@@ -1,330 +1,15 @@
-"""Reads and writes the due index, which lists waiting jobs and retries by shard and due time.
+"""The calls with which rules and commands use the due index (store/due/)."""
 
-Each job or retry has a logical key (keys.due), and a *kind*: a one-off, a recurring job's tick, or a retry. Up to 64
-jobs with consecutive ids and the same due time share one stored row, which has the first job's key and a count. Firing
-two million jobs that are due together therefore reads only one row per 64 jobs. From level 2 on retries share rows too,
-if both their job ids and their execution ids are consecutive.
-
-Callers work with logical keys, and this module maintains the shared rows. For example, removing a job from the middle
-of a shared row splits the row in two.
-"""
-
-from __future__ import annotations
-
-from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
-from functools import cache
-from itertools import accumulate, chain, islice, pairwise, repeat, takewhile
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-import lmdb
-
-from raftsched.state.context import ApplyContext, grouped
-from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints
-from raftsched.store.cursors import rows_beyond
-from raftsched.store.earlier import columns
-from raftsched.store.earlier.groups import Group, RowGroup
-from raftsched.store.id_ranges import consecutive_keys
-
-# The number of rows that are first read from each shard when shards are merged, and the factor by which later reads are
-# larger. Most shards have few due rows, so the first read is small.
-FIRST_CHUNK = 8
-CHUNK_GROWTH = 4
-_SHARD_NUMBER = keys.DUE_SHARD.stop - 1
-_AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
-_AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
-_OF_ONE_JOB = frozenset((rows.DUE_FIRST, rows.DUE_TICK))
-
-# A stored row as (key, value). The value is a kind byte, followed by a count if the row is shared.
-DueRow = tuple[bytes, bytes]
-
-
-@dataclass(slots=True)
-class Taken:
-    """The due jobs and retries that were taken from the index, in order."""
-
-    # Each job's key, and the (shard, due time) prefix of its due key.
-    jobs: list[bytes] = field(default_factory=list)
-    places: list[bytes] = field(default_factory=list)
-    # The number of jobs from each stored row. The jobs of one row have consecutive ids.
-    counts: list[int] = field(default_factory=list)
-    # The ids of the executions whose backoff has ended.
-    retries: list[int] = field(default_factory=list)
-
-    def __len__(self) -> int:
-        return len(self.jobs) + len(self.retries)
-
-    @classmethod
-    def of(cls, found: Iterable[DueRow]) -> Taken:
-        taken = cls()
-        jobs, places, counts = taken.jobs, taken.places, taken.counts
-        for key, value in found:
-            if value in _OF_ONE_JOB:
-                jobs.append(key[keys.DUE_JOB])
-                places.append(key[keys.DUE_PLACE])
-                counts.append(1)
-            elif value[rows.DUE_KIND] == rows.DUE_RETRY:
-                first = keys.unpack_id(key[keys.DUE_EXECUTION])
-                taken.retries += range(first, first + count_of(value))
-            else:
-                counts.append(count := value[rows.DUE_COUNT])
-                jobs += consecutive_keys(key[keys.DUE_JOB], count)
-                places += [key[keys.DUE_PLACE]] * count
-        return taken
-
-
-def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
-    context.writer.put(context.tables.due, key, kind)
-
-
-def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
-    """Adds jobs that are not yet in the index, each at its time.
-
-    Pass ascending ids, so that the jobs can share rows.
-    """
-    # The value of each row, by its key.
-    found: dict[bytes, bytes] = {}
-    shared = _values(kind)
-    first = following = at_ms = 0
-    for job, due_ms in chain(zip(jobs, times_ms, strict=True), [(0, 0)]):
-        if job == following and due_ms == at_ms and job % keys.ADJACENT_IDS:
-            following += 1
-            continue
-        if first:
-            found[keys.due(first, at_ms)] = shared[following - first]
-        first, following, at_ms = job, job + 1, due_ms
-    if not (due_keys := sorted(found)):
-        return
-    values = list(map(found.__getitem__, due_keys))
-    if values.count(values[0]) == len(values):
-        context.writer.put_same(context.tables.due, due_keys, values[0])
-    else:
-        context.writer.put_many(context.tables.due, due_keys, values)
-
-
-def put_retries(context: ApplyContext, failed: Iterable[Group]) -> None:
-    """Adds the retries of failed executions. Needs level 2.
-
-    Each is due at the `changed_ms` of its row, the end of its backoff. The segments (runs of executions with
-    consecutive ids) in `failed` must be in id order.
-    """
-    # Each range is [first job id, end job id (exclusive), due time, execution id minus job id].
-    ranges: list[list[int]] = []
-    found: list[DueRow] = []
-    for one in failed:
-        if isinstance(one, RowGroup):
-            times_ms = [int.from_bytes(row[rows.EXECUTION_CHANGED_MS]) for row in one.rows()]
-            found += zip(map(keys.due, id_columns.unpack_ids(one.jobs), times_ms, one.ids), repeat(rows.DUE_RETRY))
-            continue
-        execution, due_ms = one.first, one.changed_ms
-        for job, count in columns.ranges_of(one.jobs):
-            if ranges and ranges[-1][1:] == [job, due_ms, execution - job]:
-                ranges[-1][1] += count
-            else:
-                ranges.append([job, job + count, due_ms, execution - job])
-            execution += count
-    found += [
-        (keys.due(job, due_ms, job + distance), _values(rows.DUE_RETRY)[stop - job])
-        for first, end, due_ms, distance in ranges
-        for job, stop in pairwise(
-            (first, *range(first - first % keys.ADJACENT_IDS + keys.ADJACENT_IDS, end, keys.ADJACENT_IDS), end)
-        )
-    ]
-    if found:
-        context.writer.put_many(context.tables.due, *zip(*found, strict=True))
-
-
-def remove(context: ApplyContext, key: bytes) -> bool:
-    """Removes the key, and returns whether it was in the index."""
-    return bool(remove_named(context, [key]))
-
-
-def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Removes the given keys that are in the index, and returns the kind of each."""
-    found: dict[bytes, bytes] = {}
-    wanted, at = sorted(set(named)), 0
-    cursor = context.writer.cursor(context.tables.due)
-    while at < len(wanted):
-        row = _row_of(cursor, wanted[at])
-        if row is None:
-            at += 1
-            continue
-        due_key, value = row
-        count, start = count_of(value), 0
-        # No other row has a key between this row's first and last, so all wanted keys in that range are handled here.
-        end = bisect_right(wanted, _key_at(due_key, count - 1), lo=at)
-        context.writer.delete(context.tables.due, due_key)
-        for key in wanted[at:end]:
-            if (place := _place_in(row, key)) is not None:
-                found[key] = value[rows.DUE_KIND]
-                _put_part(context, row, start, place)
-                start = place + 1
-        _put_part(context, row, start, count)
-        at = end
-    return found
-
-
-def contains(context: ApplyContext, key: bytes) -> bool:
-    """Whether the index contains this key."""
-    return _row_of(context.writer.cursor(context.tables.due), key) is not None
-
-
-def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
-    """Returns the earliest due time in these shards, or None if they are empty."""
-    cursor = context.writer.cursor(context.tables.due)
-    heads = [due_ms for shard in shards if (due_ms := head_ms(cursor, shard)) is not None]
-    return min(heads, default=None)
-
-
-def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Removes up to `limit` keys that are due by the replicated clock. Returns them, and whether more are due.
-
-    The shards are merged by time and job id, so that one command writes to adjacent pages of the jobs table.
-    """
-    found: list[DueRow] = []
-    left = limit
-    for batch in _in_order(context, shards) if limit else ():
-        totals = list(accumulate([1 if len(value) == 1 else value[rows.DUE_COUNT] for _, value in batch]))
-        last = min(bisect_left(totals, left), len(batch) - 1)
-        found += batch[: last + 1]
-        if (left := left - totals[last]) <= 0:
-            break
-    due_keys = [key for key, _ in found]
-    for _, adjacent in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
-        context.writer.delete_adjacent(context.tables.due, adjacent)
-    if left < 0:
-        found[-1] = cut(context, found[-1], -left)
-    next_ms = next_due_ms(context, shards) if left <= 0 else None
-    return Taken.of(found), next_ms is not None and next_ms <= context.now_ms
-
-
-def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[DueRow]]:
-    """Merges the shards' due rows by time and id, in batches."""
-    cursor, size, passed = context.writer.cursor(context.tables.due), FIRST_CHUNK, b""
-    # For each shard, the rows that were read but not yet yielded. They all sort after `passed`.
-    waiting: dict[int, list[DueRow]] = {shard: [] for shard in shards}
-    while True:
-        for shard, read in waiting.items():
-            last = keys.due_shard(shard) + (_order(read[-1]) if read else passed)
-            end = keys.due_until(shard, context.now_ms), b""
-            read += takewhile(end.__gt__, islice(rows_beyond(cursor, last), size - len(read)))
-        if not (waiting := {shard: read for shard, read in waiting.items() if read}):
-            return
-        # `passed` becomes the (time, id) up to which every shard has been read. No unread row can sort before it, so
-        # the rows up to it can be yielded in order.
-        passed = min((_order(read[-1]) for read in waiting.values() if len(read) == size), default=b"\xff")
-        batch: list[DueRow] = []
-        for read in waiting.values():
-            count = bisect_right(read, passed, key=_order)
-            batch += read[:count]
-            del read[:count]
-        yield sorted(batch, key=_order)
-        size = FIRST_CHUNK * CHUNK_GROWTH
-
-
-def _order(row: DueRow) -> bytes:
-    key, _ = row
-    return key[_AFTER_SHARD]
-
-
-def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
-    """Returns up to `limit` keys of one shard, from the key `start` up to the time `until_ms`, without removing them.
-
-    Also returns the shard's next key after them, or None if there is none.
-    """
-    shard = start[keys.DUE_SHARD]
-    end = keys.due_until(int.from_bytes(shard, "big"), until_ms)
-    cursor = context.writer.cursor(context.tables.due)
-    first = _row_of(cursor, start)
-    found: list[bytes] = []
-    if cursor.set_range(first[0] if first is not None else start):
-        for row in cursor.iternext():
-            together = keys_of_row(row)
-            # One row may store several keys, so the first row may begin with keys before `start`. These are dropped.
-            found += together if together[0] >= start else together[bisect_left(together, start) :]
-            if len(found) > limit or found[-1] >= end:
-                break
-    within = bisect_left(found, end, hi=min(limit, len(found)))
-    following = found[within] if within < len(found) and found[within][keys.DUE_SHARD] == shard else None
-    return found[:within], following
-
-
-def keys_of_row(row: DueRow) -> list[bytes]:
-    """Returns the logical keys that a stored row represents."""
-    key, value = row
-    if len(value) == 1:
-        return [key]
-    if value.startswith(rows.DUE_RETRY):
-        return [_key_at(key, place) for place in range(value[rows.DUE_COUNT])]
-    return consecutive_keys(key, value[rows.DUE_COUNT])
-
-
-def _key_at(first_key: bytes, place: int) -> bytes:
-    """Returns the logical key at offset `place` in the row that starts at `first_key`."""
-    execution, job = keys.unpack_pair(first_key[_AFTER_PLACE])
-    return first_key[keys.DUE_PLACE] + keys.pack_id(execution and execution + place) + keys.pack_id(job + place)
-
-
-def _place_in(row: DueRow, key: bytes) -> int | None:
-    """Returns the offset of the key within the row, or None if the row does not contain it."""
-    first_key, value = row
-    place = int.from_bytes(key[keys.DUE_JOB]) - int.from_bytes(first_key[keys.DUE_JOB])
-    return place if 0 <= place < count_of(value) and _key_at(first_key, place) == key else None
-
-
-def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None:
-    """Writes the offsets from `start` to `stop` (exclusive) of `row` as a new row, unless that range is empty."""
-    if start < stop:
-        key, value = row
-        context.writer.put(context.tables.due, _key_at(key, start), _values(value[rows.DUE_KIND])[stop - start])
-
-
-@cache
-def _values(kind: bytes) -> Sequence[bytes]:
-    """Returns the row values of this kind, indexed by the number of keys in the row."""
-    return [kind if count == 1 else kind + bytes((count,)) for count in range(keys.ADJACENT_IDS + 1)]
-
-
-def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
-    """Returns the stored row that contains this logical key, or None."""
-    if cursor.set_range(key):
-        if cursor.key() == key:
-            return cursor.item()
-        if not cursor.prev():
-            return None
-    elif not cursor.last():
-        return None
-    return cursor.item() if _place_in(cursor.item(), key) is not None else None
-
-
-def count_of(value: bytes) -> int:
-    return 1 if len(value) == 1 else value[rows.DUE_COUNT]
-
-
-def cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
-    """Returns the row without its last `surplus` keys, and writes those keys back to the index."""
-    key, value = row
-    count = value[rows.DUE_COUNT] - surplus
-    _put_part(context, row, count, count + surplus)
-    return key, _values(value[rows.DUE_KIND])[count]
-
-
-def head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:
-    if not cursor.set_range(keys.due_shard(shard)):
-        return None
-    return ms_if_of_shard(cursor.key(), shard)
-
-
-def ms_if_of_shard(key: bytes, shard: int) -> int | None:
-    return keys.due_ms_of(key) if key[keys.DUE_SHARD] == keys.due_shard(shard) else None
-
-
-def put_retries_at(
-    context: ApplyContext, jobs: Iterable[int], executions: Iterable[int], due_ms: Iterable[int]
-) -> None:
-    context.writer.put_same(context.tables.due, list(map(keys.due, jobs, due_ms, executions)), rows.DUE_RETRY)
+from raftsched.store.due.spans import Entries
+from raftsched.store.earlier import due_rows
+from raftsched.store.earlier.due_rows import Taken as Taken
 
 
 class DueBatch(NamedTuple):
@@ -337,17 +22,56 @@ class DueBatch(NamedTuple):
     due_ms: Ints
     retries: Ints
 
+    @classmethod
+    def of(cls, taken: Entries) -> "DueBatch":
+        is_job = taken.executions == 0
+        return cls(taken.jobs[is_job], taken.due_ms[is_job], taken.executions[~is_job])
+
 
 def take_arrays(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[DueBatch, bool]:
-    taken, more = take(context, shards, limit)
-    return _as_arrays(taken), more
+    """Removes up to `limit` entries that are due by the replicated clock. Returns them, and whether more are due."""
+    taken = context.due.take(shards, context.now_ms, limit)
+    next_ms = context.due.next_due_ms(shards)
+    return DueBatch.of(taken), next_ms is not None and next_ms <= context.now_ms
 
 
 def take_named(context: ApplyContext, column: bytes) -> DueBatch:
-    named = [key for key in id_columns.split(column, keys.DUE_BYTES) if keys.due_ms_of(key) <= context.now_ms]
-    return _as_arrays(Taken.of(sorted(remove_named(context, named).items(), key=_order)))
+    """Removes the entries with these packed keys. Ignores keys that are missing or not due."""
+    end, due_ms = keys.pack_id(context.now_ms + 1), keys.DUE_MS
+    named = [key for key in id_columns.split(column, keys.DUE_BYTES) if key[due_ms] < end]
+    return DueBatch.of(context.due.take_named(named))
 
 
-def _as_arrays(taken: Taken) -> DueBatch:
-    due_ms = arrays.ints([keys.due_ms_of(place) for place in taken.places])
-    return DueBatch(arrays.unpack(b"".join(taken.jobs)), due_ms, arrays.ints(taken.retries))
+def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
+    context.due.put(key, kind)
+
+
+def put_jobs(context: ApplyContext, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:
+    context.due.put_jobs(jobs, due_ms, kind)
+
+
+def put_retries_at(context: ApplyContext, jobs: Ints, executions: Ints, due_ms: Ints) -> None:
+    context.due.put_retries(jobs, executions, due_ms)
+
+
+def remove(context: ApplyContext, key: bytes) -> bool:
+    return bool(context.due.remove([key]))
+
+
+def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
+    return context.due.next_due_ms(shards)
+
+
+def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
+    if context.level < levels.LEVEL_4:
+        return due_rows.take(context.writer, shards, context.now_ms, limit)
+    (jobs, due_ms, retries), more = take_arrays(context, shards, limit)
+    places = [key[keys.DUE_PLACE] for key in map(keys.due, jobs.tolist(), due_ms.tolist())]
+    return Taken(arrays.as_keys(jobs), places, [1] * len(jobs), retries.tolist()), more
+
+
+def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, bytes]:
+    if context.level < levels.LEVEL_4:
+        return due_rows.remove_named(context.writer, named)
+    taken = context.due.take_named(list(named))
+    return {key: bytes((kind,)) for key, kind in zip(taken.due_keys(), taken.kinds.tolist(), strict=True)}

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
 from raftsched.store import keys, rows
 
 _NAMED_IN_ERROR = 10
@@ -27,7 +26,7 @@ def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
 def put(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Adds the job to the due index for the scheduled time in its row."""
     kind = rows.DUE_TICK if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE else rows.DUE_FIRST
-    due.put(context, key_of(context, job_key, job_row), kind)
+    context.due.put(key_of(context, job_key, job_row), kind)
 
 
 def remove(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
@@ -37,8 +36,8 @@ def remove(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """Removes waiting jobs (keys and rows). Raises ImpossibleState when one is not in the index."""
-    removed = due.remove_named(context, [key_of(context, job_key, job_row) for job_key, job_row in jobs])
-    if len(removed) != len(jobs):
+    removed = context.due.remove([key_of(context, job_key, job_row) for job_key, job_row in jobs])
+    if removed != len(jobs):
         named = ", ".join(str(keys.unpack_id(job_key)) for job_key, _ in jobs[:_NAMED_IN_ERROR])
         raise ImpossibleState(f"some of these waiting jobs are missing from the due index: {named}")
     for job_key, _ in jobs:
@@ -47,4 +46,4 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
 
 def is_indexed(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether a WAITING job is in the index. The job is absent while the Fire command is processing it."""
-    return due.contains(context, key_of(context, job_key, job_row))
+    return context.due.contains(key_of(context, job_key, job_row))

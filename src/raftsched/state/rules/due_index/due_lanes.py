@@ -4,32 +4,47 @@ Jobs normally fire oldest first. `dispatch/fire_ahead.py` uses this module to fi
 that order, so that they do not wait behind another lane's backlog.
 """
 
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from itertools import compress
 
+import numpy as np
+
+from raftsched.store.jobs import job_heads
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
-from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store import arrays, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.due import reading, spans
 
 
 @dataclass(frozen=True, slots=True)
 class DueLanes:
-    """Consecutive keys of the due index, the lane of each, and the shard's next key (None at the end of the shard)."""
+    """Entries of the due index in firing order, with their lanes."""
 
-    keys: list[bytes]
+    entries: spans.Entries
+    # The distinct lanes, and for each entry the index of its lane.
     lanes: list[bytes]
+    lane_indexes: Ints
+    # The position from which the scan continues; None if it has reached its end.
     following: bytes | None
 
+    def counts(self) -> dict[bytes, int]:
+        return dict(zip(self.lanes, np.bincount(self.lane_indexes).tolist(), strict=True))
 
-def scan(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
-    """Reads up to `limit` keys of one shard, from the key `start` up to the time `until_ms`. Writes nothing."""
-    found, following = due.scan(context, start, until_ms, limit)
-    job_rows = job_table.get_each(context.writer, [key[keys.DUE_JOB] for key in found])
-    # A retry can stay in the index after its job was deleted. Such keys are omitted.
-    found = list(compress(found, job_rows))
-    profiles = [job_row[rows.JOB_PROFILE] for job_row in job_rows if job_row]
-    lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}
-    if len(lane_of) == 1:
-        return DueLanes(found, list(lane_of.values()) * len(found), following)
-    return DueLanes(found, [lane_of[profile] for profile in profiles], following)
+    def keys_except(self, skipped: Collection[bytes]) -> list[bytes]:
+        """Returns the keys of the entries that are in none of the `skipped` lanes."""
+        is_wanted = np.array([lane not in skipped for lane in self.lanes], np.bool_)
+        return self.entries.at(is_wanted[self.lane_indexes]).due_keys()
+
+
+def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
+    """Reads up to `limit` entries of these shards, from the position `start` up to the time `until_ms`."""
+    found = reading.oldest(context.writer, shards, start, until_ms, limit + 1)
+    following = next((key[spans.POSITION] for key in found.at(slice(limit, None)).due_keys()), None)
+    profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
+    # A retry can stay in the index after its job was deleted. Such entries are omitted.
+    (present,) = profiles.nonzero()
+    distinct = arrays.distinct(profiles[present])
+    index_of: dict[bytes, int] = {}
+    indexes = [index_of.setdefault(one.lane, len(index_of)) for one in context.catalog.by_id(distinct.tolist())]
+    lane_indexes = arrays.ints(indexes)[distinct.searchsorted(profiles[present])]
+    return DueLanes(found.at(present), list(index_of), lane_indexes, following)

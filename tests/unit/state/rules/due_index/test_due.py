@@ -1,4 +1,4 @@
-"""The due index behaves like a set of keys, however many keys share a row."""
+"""The due index of levels 1 to 3 behaves like a set of keys, however many keys share a row."""
 
 import tempfile
 from pathlib import Path
@@ -13,6 +13,7 @@ from raftsched.state.earlier import due_order
 from raftsched.state.results import Fired
 from raftsched.state.rules.due_index import due
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.columns import Segment, within_chunks
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node
 
@@ -23,7 +24,7 @@ SHARDS = range(7)
 
 @pytest.fixture
 def node(tmp_path: Path) -> Node:
-    return Node(tmp_path)
+    return Node(tmp_path, level=3)
 
 
 def stored(node: Node) -> dict[bytes, bytes]:
@@ -86,7 +87,7 @@ class DueIndex(RuleBasedStateMachine):
     @initialize()
     def begin(self) -> None:
         self.directory = tempfile.TemporaryDirectory()
-        self.node = Node(Path(self.directory.name))
+        self.node = Node(Path(self.directory.name), level=3)
         self.context = self.node.machine._context
         self.context.now_ms = START_MS
         self.kinds: dict[bytes, bytes] = {}
@@ -124,7 +125,7 @@ class DueIndex(RuleBasedStateMachine):
         jobs, due_ms = range(first, first + count, step), START_MS + 500 * time
         extra = rows.EXECUTION_EXTRA.pack(due_ms, 0, 0)
         failed = Segment(self.execution, len(jobs), id_columns.pack_ids(jobs), bytes(8), bytes(16), b"", extra=extra)
-        due.put_retries(self.context, within_chunks([failed]))
+        due_rows.put_retries(self.context.writer, within_chunks([failed]))
         self.kinds.update((keys.due(job, due_ms, at), rows.DUE_RETRY) for at, job in enumerate(jobs, self.execution))
         self.execution = failed.end
 
@@ -134,7 +135,9 @@ class DueIndex(RuleBasedStateMachine):
         at = data.draw(st.integers(0, max(0, len(there) - 1)))
         named = there[at : at + data.draw(st.integers(0, 90)) : data.draw(st.integers(1, 3))]
         absent = [keys.due(job, START_MS + 250) for job in data.draw(st.lists(st.integers(1, MAX_JOBS), max_size=3))]
-        assert due.remove_named(self.context, [*absent, *named]) == {key: self.kinds.pop(key) for key in named}
+        assert due_rows.remove_named(self.context.writer, [*absent, *named]) == {
+            key: self.kinds.pop(key) for key in named
+        }
 
     @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
     def take(self, shards: set[int], limit: int, level: int) -> None:
@@ -180,20 +183,6 @@ class DueIndex(RuleBasedStateMachine):
             del of[:count]
         return found
 
-    @rule(
-        shard=st.sampled_from(SHARDS),
-        start=st.integers(1, MAX_JOBS),
-        time=st.integers(-3, 3),
-        limit=st.integers(0, 99),
-    )
-    def look(self, shard: int, start: int, time: int, limit: int) -> None:
-        begin = keys.due_from(shard, START_MS - 1_000)[: keys.DUE_MS.stop] + bytes(8) + keys.pack_id(start)
-        until_ms = START_MS + 500 * time
-        later = sorted(key for key in self.kinds if key >= begin and key[keys.DUE_SHARD] == keys.due_shard(shard))
-        wanted = [key for key in later if keys.due_ms_of(key) <= until_ms][:limit]
-        following = later[len(wanted)] if len(wanted) < len(later) else None
-        assert due.scan(self.context, begin, until_ms, limit) == (wanted, following)
-
     @invariant()
     def is_the_same(self) -> None:
         if not hasattr(self, "kinds"):
@@ -201,8 +190,8 @@ class DueIndex(RuleBasedStateMachine):
         assert dict(self.node.table("due")) == self.kinds
         assert due.next_due_ms(self.context, SHARDS) == min(map(keys.due_ms_of, self.kinds), default=None)
         for key in list(self.kinds)[:3]:
-            assert due.contains(self.context, key)
-        assert not due.contains(self.context, keys.due(1, START_MS + 7))
+            assert self.context.due.contains(key)
+        assert not self.context.due.contains(keys.due(1, START_MS + 7))
 
 
 DueIndex.TestCase.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)

@@ -8,7 +8,7 @@ from raftsched.state.results import Fired
 from raftsched.state.scheduler import lanes
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.queues import lane_keys
-from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node
 
 
 def fire_ahead(node: Node, *due_keys: bytes) -> Fired:
@@ -58,27 +58,21 @@ def test_a_malformed_column_is_refused(node: Node, column: bytes) -> None:
     assert node.refused(InvalidField, command_pb2.Fire(ahead=column)).field == "ahead"
 
 
-def test_a_scan_reports_the_lanes_of_one_shard_in_order(node: Node) -> None:
-    first = node.create(3, due_ms=START_MS, tenant="a")
-    second = node.create(2, due_ms=START_MS + 10, tenant="b")
+def test_a_scan_reports_the_lanes_of_all_shards_in_firing_order(node: Node) -> None:
+    second = [keys.due(job, START_MS + 10) for job in node.create(70, due_ms=START_MS + 10, tenant="b")]
+    first = [keys.due(job, START_MS) for job in node.create(100, due_ms=START_MS, tenant="a")]
     node.create(1, due_ms=START_MS + 20, tenant="b")
-    shard = keys.shard_of(first[0])
-    look = node.machine.scan_due(keys.due_from(shard, 0), START_MS + 10, 10)
-    assert look.keys == [keys.due(job, START_MS) for job in first] + [keys.due(job, START_MS + 10) for job in second]
-    tenants = [
-        keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.TENANT_QUEUE_BYTES])
-        for lane in look.lanes
-    ]
-    assert tenants[:3] == [tenants[0]] * 3
-    assert tenants[3:] == [tenants[3]] * 2
-    assert tenants[0] != tenants[3]
-    assert look.following is not None
-    assert keys.due_ms_of(look.following) == START_MS + 20
-    cut = node.machine.scan_due(keys.due_from(shard, 0), START_MS + 10, 4)
-    assert (cut.keys, cut.following) == (look.keys[:4], look.keys[4])
-    rest = node.machine.scan_due(look.following, START_MS + 60_000, 10)
-    assert (len(rest.keys), rest.following) == (1, None)
+    whole = node.machine.scan_due(ALL_SHARDS, b"", START_MS + 10, 170)
+    assert (whole.keys_except(()), whole.following) == (first + second, None)
+    lane_of = {count: lane for lane, count in whole.counts().items()}
+    assert whole.keys_except({lane_of[100]}) == second
+    cut = node.machine.scan_due(ALL_SHARDS, b"", START_MS + 10, 104)
+    assert cut.keys_except(()) == first + second[:4]
+    assert cut.following is not None
+    assert node.machine.scan_due(ALL_SHARDS, cut.following, START_MS + 10, 104).keys_except(()) == second[4:]
+    node.advance(10)
     node.fire()
+    assert {lane: node.machine.ready_in(lane) for lane in whole.lanes} == whole.counts()
 
 
 def test_a_lane_is_full_while_it_has_very_many_ready_executions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,117 @@
+"""Reads the due index of any level, from a view or from the writer. Bounds on due times are inclusive."""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Records
+from raftsched.store.cursors import seek_back
+from raftsched.store.due import spans
+from raftsched.store.due.spans import POSITION, SPAN, SPAN_BYTES, Entries, Span
+from raftsched.store.environment import Reads
+
+# Later than every due time, even one to which jitter or a backoff was added.
+NEVER_MS = 1 << 62
+
+
+def first_ms(reader: Reads, shards: Iterable[int]) -> int | None:
+    """Returns the earliest due time in these shards; None if they are empty."""
+    cursor = reader.cursor(reader.tables.due)
+    prefixes = map(keys.due_shard, shards)
+    heads = [cursor.key() for prefix in prefixes if cursor.set_range(prefix) and cursor.key().startswith(prefix)]
+    return min(map(keys.due_ms_of, heads), default=None)
+
+
+def last_ms(reader: Reads) -> int | None:
+    """Returns the latest due time; None if the index is empty."""
+    cursor = reader.cursor(reader.tables.due)
+    ends = (keys.due_until(shard, NEVER_MS) for shard in range(keys.SHARDS))
+    tails = [spans.chunk_of(*cursor.item())[-SPAN_BYTES:] for end in ends if seek_back(cursor, end)]
+    return max(map(keys.due_ms_of, tails), default=None)
+
+
+def contains(reader: Reads, key: bytes) -> bool:
+    cursor = reader.cursor(reader.tables.due)
+    if not seek_back(cursor, key):
+        return False
+    (span,) = spans.each(_from_key(spans.chunk_of(*cursor.item()), key)[:SPAN_BYTES])
+    job = keys.unpack_id(key[keys.DUE_JOB])
+    return job in span.jobs and span.key_of(job) == key
+
+
+def each_span(reader: Reads, shard: int, start: bytes = b"") -> Iterator[Span]:
+    """Yields a shard's entries from the position `start` on, as spans."""
+    for chunk in _chunks(reader, shard, start, NEVER_MS):
+        yield from spans.each(chunk)
+
+
+def spans_until(reader: Reads, shard: int, until_ms: int) -> Records:
+    """Returns all spans of a shard that are due by `until_ms`."""
+    found = np.frombuffer(b"".join(_chunks(reader, shard, b"", until_ms)), SPAN)
+    return found[: np.count_nonzero(found["due_ms"] <= until_ms)]
+
+
+def oldest(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, limit: int) -> Entries:
+    """Returns the shards' first `limit` entries from the position `start` to the time `until_ms`, in firing order."""
+    found = np.frombuffer(b"".join(oldest_chunks(reader, shards, start, until_ms, limit)), SPAN)
+    return spans.unpack(found.take(oldest_among(found, until_ms, limit))).at(slice(limit))
+
+
+def oldest_among(found: Records, until_ms: int, limit: int) -> arrays.Ints:
+    """Returns the indexes of the spans that have the first `limit` entries due by `until_ms`, in firing order."""
+    order = spans.firing_order(found)[: np.count_nonzero(found["due_ms"] <= until_ms)]
+    return order[: arrays.ints(found["size"])[order].cumsum().searchsorted(limit) + 1]
+
+
+def oldest_chunks(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, limit: int) -> list[bytes]:
+    """Returns the chunks that have the entries of `oldest`, and at most one more for each shard, in key order."""
+    # For each shard: the position of its next chunk, the entries in the chunk before, the chunk, and the later ones.
+    heads = []
+    for shard in shards:
+        later = _chunks(reader, shard, start, until_ms)
+        if chunk := next(later, b""):
+            heads.append((chunk[POSITION], 0, chunk, later))
+    heapq.heapify(heads)
+    found = []
+    while heads:
+        _, passed, chunk, later = heapq.heappop(heads)
+        # A chunk counts towards the limit only now, when all its entries are known to precede every unread one.
+        if (limit := limit - passed) <= 0:
+            break
+        found.append(chunk)
+        if following := next(later, b""):
+            heapq.heappush(heads, (following[POSITION], sum(chunk[spans.SIZES]), following, later))
+    return sorted(found)
+
+
+def _chunks(reader: Reads, shard: int, start: bytes, until_ms: int) -> Iterator[bytes]:
+    """Yields a shard's chunks, without the entries before the position `start`. The last may go beyond `until_ms`."""
+    cursor = reader.cursor(reader.tables.due)
+    first, end = keys.due_shard(shard) + start, keys.due_until(shard, until_ms)
+    if start and seek_back(cursor, first) and cursor.key() != first:
+        rest = _cut_at(spans.chunk_of(*cursor.item()), first)
+        if rest and rest < end:
+            yield rest
+    for key, value in cursor.iternext() if cursor.set_range(first) else ():
+        if key >= end:
+            return
+        yield spans.chunk_of(key, value)
+
+
+def _from_key(chunk: bytes, key: bytes) -> bytes:
+    """Returns the chunk from the last span that begins at or before `key`. There must be one."""
+    count = bisect_right(range(0, len(chunk), SPAN_BYTES), key, key=lambda at: chunk[at : at + keys.DUE_BYTES])
+    return chunk[(count - 1) * SPAN_BYTES :]
+
+
+def _cut_at(chunk: bytes, key: bytes) -> bytes:
+    """Returns a chunk that begins before `key` without its entries before `key`."""
+    chunk = _from_key(chunk, key)
+    span = next(spans.each(chunk))
+    kept = span.jobs[bisect_left(span.jobs, key, key=span.key_of) :]
+    return (span.key_of(kept.start) + span.kind + bytes((len(kept),)) if kept else b"") + chunk[SPAN_BYTES:]

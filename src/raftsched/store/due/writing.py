@@ -1,0 +1,186 @@
+"""Changes the due index. Every change reads the chunks concerned as one array, edits it, and writes them back."""
+
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Sequence
+from itertools import pairwise
+
+import numpy as np
+
+from raftsched.store import arrays, keys, rows
+from raftsched.store.arrays import Ints
+from raftsched.store.due import reading, spans
+from raftsched.store.due.reading import NEVER_MS
+from raftsched.store.due.spans import CHUNK_SPANS, PACKED, SPAN, SPAN_BYTES, Entries, Packed
+from raftsched.store.writer import Writer
+
+# Makes a key as long as a span, so that it sorts after a span with that key.
+_AFTER_KEY = b"\xff" * (SPAN_BYTES - keys.DUE_BYTES)
+_CHUNK_BYTES = CHUNK_SPANS * SPAN_BYTES
+_SHARD_ENDS = {keys.due_shard(shard): keys.due_shard(shard + 1) for shard in range(keys.SHARDS)}
+
+
+class DueIndex:
+    """The only writer of the due index. Callers must not add an entry that it already has.
+
+    `put` and `remove` are staged, and written as one batch at the end of the command. The methods of this class see the
+    staged changes, but the functions of reading.py do not.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._table = writer.tables.due
+        # The staged changes: stored keys to remove, and then keys to add, with their kinds. Empty between commands.
+        self._removed: set[bytes] = set()
+        self._added: dict[bytes, bytes] = {}
+        # Each shard's earliest due time, or NEVER_MS. Invariant: it is exact unless the shard's prefix is in `_stale`.
+        self._first_ms = [NEVER_MS] * keys.SHARDS
+        self._stale = set(_SHARD_ENDS)
+
+    def contains(self, key: bytes) -> bool:
+        return key in self._added or (key not in self._removed and reading.contains(self._writer, key))
+
+    def next_due_ms(self, shards: Iterable[int]) -> int | None:
+        """Returns the earliest due time in these shards; None if they are empty."""
+        due_ms = min(map(self._heads_ms().__getitem__, shards), default=NEVER_MS)
+        return None if due_ms == NEVER_MS else due_ms
+
+    def put(self, key: bytes, kind: bytes) -> None:
+        self._added[key] = kind
+        self._writer.written_rows += 1
+
+    def remove(self, named: Iterable[bytes]) -> int:
+        """Removes those of the keys that are in the index, and returns their number."""
+        found = set(filter(self.contains, named))
+        self._removed.update(key for key in found if self._added.pop(key, None) is None)
+        self._writer.written_rows += len(found)
+        return len(found)
+
+    def flush(self) -> None:
+        if self._removed:
+            self._extract(sorted(self._removed))
+            self._removed.clear()
+        if self._added:
+            singles = np.array(sorted(key + kind + spans.ONE_ENTRY for key, kind in self._added.items()), PACKED)
+            self._insert(spans.pack(*spans.unpack(singles.view(SPAN))))
+            self._added.clear()
+
+    def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:
+        """Adds jobs, each at its time. Any order is valid, but ascending ids need the least space."""
+        if len(jobs):
+            self._put_many(arrays.ints(jobs), arrays.ints(due_ms), np.zeros(len(jobs), np.int64), kind)
+
+    def put_retries(self, jobs: Ints, executions: Ints, due_ms: Ints) -> None:
+        self._put_many(jobs, due_ms, executions, rows.DUE_RETRY)
+
+    def take(self, shards: Iterable[int], until_ms: int, limit: int) -> Entries:
+        """Removes the shards' first `limit` entries that are due by `until_ms`, and returns them in firing order."""
+        heads_ms = self._heads_ms()
+        due_shards = [shard for shard in shards if heads_ms[shard] <= until_ms]
+        if not (chunks := reading.oldest_chunks(self._writer, due_shards, b"", until_ms, limit)):
+            return spans.NO_ENTRIES
+        stored = np.frombuffer(b"".join(chunks), SPAN)
+        chosen = reading.oldest_among(stored, until_ms, limit)
+        taken, rest = spans.unpack(stored.take(chosen)), _without(stored.view(PACKED), chosen)
+        if len(taken.jobs) > limit:
+            taken, rest = taken.at(slice(limit)), spans.merged(rest, spans.pack(*taken.at(slice(limit, None))))
+        self._rewrite({chunk[: keys.DUE_BYTES]: chunk for chunk in chunks}, rest)
+        return taken
+
+    def take_named(self, named: Collection[bytes]) -> Entries:
+        """Removes those of the keys that are in the index, and returns their entries in firing order."""
+        self.flush()
+        taken = self._extract(sorted(named))
+        return taken.at(np.lexsort((taken.jobs, taken.executions, taken.due_ms)))
+
+    def _heads_ms(self) -> list[int]:
+        self.flush()
+        while self._stale:
+            prefix, cursor = self._stale.pop(), self._writer.cursor(self._table)
+            has_rows = cursor.set_range(prefix) and cursor.key().startswith(prefix)
+            self._first_ms[int.from_bytes(prefix)] = keys.due_ms_of(cursor.key()) if has_rows else NEVER_MS
+        return self._first_ms
+
+    def _put_many(self, jobs: Ints, due_ms: Ints, executions: Ints, kind: bytes) -> None:
+        self.flush()
+        new = spans.pack(jobs, due_ms, executions, arrays.ints(list(kind)).repeat(len(jobs)))
+        # Sorting by numbers first leaves little to do for the slower sort of strings.
+        fields = new.view(SPAN)
+        self._insert(spans.merged(new.take(np.lexsort((arrays.ints(fields["due_ms"]), fields["shard"])))))
+
+    def _insert(self, new: Packed) -> None:
+        """Adds sorted spans. None of them can fall inside a stored span, because a span has no gaps."""
+        chunks = self._chunks_for(new.tolist())
+        self._rewrite(chunks, spans.merged(np.frombuffer(b"".join(chunks.values()), PACKED), new))
+
+    def _extract(self, named: Sequence[bytes]) -> Entries:
+        """Removes and returns the entries with these sorted keys, which may be absent, repeated or arbitrary bytes."""
+        chunks = self._chunks_for(named[: bisect_left(named, keys.due_shard(keys.SHARDS))])
+        stored = np.frombuffer(b"".join(chunks.values()), PACKED)
+        if not len(stored):
+            return spans.NO_ENTRIES
+        wanted = np.frombuffer(_AFTER_KEY.join(named) + _AFTER_KEY, PACKED)
+        # A key can only be in the last span that begins at or before it.
+        touched = arrays.distinct(np.maximum(stored.searchsorted(wanted) - 1, 0))
+        entries = spans.unpack(stored.take(touched).view(SPAN))
+        is_named = np.fromiter(map(set(named).__contains__, entries.due_keys()), np.bool_)
+        if arrays.any_true(is_named):
+            self._rewrite(chunks, spans.merged(_without(stored, touched), spans.pack(*entries.at(~is_named))))
+        return entries.at(is_named)
+
+    def _chunks_for(self, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Returns the chunks in which these sorted keys or spans belong, by key and in key order.
+
+        What precedes all chunks of its shard belongs in a new chunk, which is listed as b"" under the shard's prefix.
+        """
+        cursor, found, at = self._writer.cursor(self._table), {}, 0
+        while at < len(wanted):
+            prefix = wanted[at][keys.DUE_SHARD]
+            end = _SHARD_ENDS[prefix]
+            if cursor.set_range(wanted[at] + _AFTER_KEY):
+                end, has_previous = min(end, cursor.key()), cursor.prev()
+            else:
+                has_previous = cursor.last()
+            if has_previous and (key := cursor.key()) > prefix:
+                found[key] = spans.chunk_of(key, cursor.value())
+            else:
+                found[prefix] = b""
+            at = bisect_left(wanted, end, at + 1)
+        return found
+
+    def _rewrite(self, chunks: dict[bytes, bytes], content: Packed) -> None:
+        """Replaces the spans of `chunks` with `content`. Each span goes to the last chunk whose key is not above it.
+
+        A chunk that grows too large is split evenly. Chunks are never joined: small ones share pages anyway, and the
+        sweep after a rewind relies on no entry moving to a row with a lower key.
+        """
+        packed = content.tobytes()
+        starts = (content.searchsorted(np.array(list(chunks), PACKED)) * SPAN_BYTES).tolist()
+        deleted, written = [], []
+        for (key, old), (start, stop) in zip(chunks.items(), pairwise([*starts, len(packed)]), strict=True):
+            if (new := packed[start:stop]) == old:
+                continue
+            if not old or not new.startswith(key):
+                self._stale.add(key[keys.DUE_SHARD])
+                if old:
+                    deleted.append(key)
+            if len(new) > _CHUNK_BYTES:
+                written += _split(new)
+            elif new:
+                written.append(new)
+        if deleted:
+            self._writer.delete_many(self._table, deleted)
+        if written:
+            size = keys.DUE_BYTES
+            self._writer.put_many(self._table, [one[:size] for one in written], [one[size:] for one in written])
+
+
+def _without(stored: Packed, indexes: Ints) -> Packed:
+    is_dropped = np.zeros(len(stored), np.bool_)
+    is_dropped[indexes] = True
+    return stored.compress(~is_dropped)
+
+
+def _split(packed: bytes) -> list[bytes]:
+    count, parts = len(packed) // SPAN_BYTES, -(-len(packed) // _CHUNK_BYTES)
+    size = -(-count // parts) * SPAN_BYTES
+    return [packed[at : at + size] for at in range(0, len(packed), size)]
