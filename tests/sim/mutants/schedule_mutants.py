@@ -17,10 +17,11 @@ from raftsched.state.memory import profiles, tick_versions
 from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.state.rules.dependencies import instances
 from raftsched.state.rules.due_index import due
-from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier import due_rows
+from raftsched.store.earlier.due_rows import Taken
 from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.mutants.general_mutants import Mutant
 
@@ -66,7 +67,7 @@ def _processed_until_now(context: ApplyContext, _job: bytes, _row: bytes) -> int
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
-    return Taken.of(due.remove_named(context, id_columns.split(column, keys.DUE_BYTES)).items())
+    return Taken.of(due_rows.remove_named(context.writer, id_columns.split(column, keys.DUE_BYTES)).items())
 
 
 _take_named = due.take_named

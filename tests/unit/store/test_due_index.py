@@ -87,7 +87,7 @@ class Comparison:
     def remove_singly(self) -> None:
         for key in self.some_keys():
             kind = self.kinds.pop(key, None)
-            assert self.index.contains(key) == self.index.remove([key]) == (kind is not None)
+            assert self.index.contains(key) == self.index.remove(key) == (kind is not None)
             if kind and self.rng.random() < 0.3:
                 self.kinds[key] = kind
                 self.index.put(key, kind)
@@ -156,6 +156,6 @@ def test_many_jobs_share_a_row_and_one_is_removed_by_few_writes(
     index.put_jobs(jobs, due_ms, rows.DUE_TICK)
     assert writer.written_rows <= len(jobs) / jobs_per_row
     writer.written_rows = 0
-    assert index.remove([keys.due(jobs.item(30_000), due_ms.item(30_000))])
+    assert index.remove(keys.due(jobs.item(30_000), due_ms.item(30_000)))
     index.flush()
     assert writer.written_rows <= 3

@@ -56,7 +56,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         if arrays.any_true(plan.fires_singly):
             count -= _fire_singly(context, heads, plan)
             # Only that path leaves jobs due: those beyond its budget, and those with further missed ticks to run.
-            due_ms = due.next_due_ms(context, shards)
+            due_ms = context.due.next_due_ms(shards)
             more |= due_ms is not None and due_ms <= context.now_ms
     written = context.writer.written_rows - rows_before
     return Fired(count, more, is_light=count >= LIGHT_FROM and written <= LIGHT_ROWS * count)
@@ -113,7 +113,7 @@ def _advance_jobs(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> Non
     ticking, has_next = plan.recurs & ~plan.fires_singly, plan.next_ms != 0
     if len(waiting := (ticking & has_next).nonzero()[0]):
         times_ms[waiting] = plan.next_ms[waiting]
-        due.put_jobs(context, heads.ids[waiting], (plan.next_ms + plan.jitter_ms)[waiting], rows.DUE_TICK)
+        context.due.put_jobs(heads.ids[waiting], (plan.next_ms + plan.jitter_ms)[waiting], rows.DUE_TICK)
     if len(awaiting := (ticking & ~has_next).nonzero()[0]):
         states[awaiting], times_ms[awaiting] = rows.JOB_AWAITING_TICKS, plan.fire_ms[awaiting]
         awaiting_keys = map(keys.awaiting_ticks, heads["schedule"][awaiting].tolist(), heads.ids[awaiting].tolist())
@@ -130,5 +130,5 @@ def _fire_singly(context: ApplyContext, heads: JobHeads, plan: FirePlan) -> int:
     left = singly[fired:]
     for kind, some in ((rows.DUE_TICK, left[plan.recurs[left]]), (rows.DUE_FIRST, left[~plan.recurs[left]])):
         if len(some):
-            due.put_jobs(context, heads.ids[some], plan.due_ms[some], kind)
+            context.due.put_jobs(heads.ids[some], plan.due_ms[some], kind)
     return len(left)

@@ -17,7 +17,7 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
 from raftsched.state.rules.creation.new_jobs import tick_table
-from raftsched.state.rules.due_index import due, due_entry
+from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -96,7 +96,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
                 timetables[schedule] = context.ticks.timetable(context.catalog.schedule(schedule))
             _restamp(context, timetables[schedule], job_key, job_row, after_ms, moves)
     due_entry.remove_many(context, moves.waited)
-    due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
+    context.due.put_jobs(moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:

@@ -17,7 +17,6 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
 from raftsched.state.rules.creation.new_jobs import tick_table
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.occurrences import catch_up, completion
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -129,7 +128,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
     if gone:
         writer.delete_many(tables.awaiting_ticks, gone)
         job_table.put_heads(writer, job_keys, job_values)
-        due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
+        context.due.put_jobs(due_jobs, due_ms, rows.DUE_TICK)
 
 
 def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
@@ -153,7 +152,7 @@ def _trim(context: ApplyContext, schedule: Schedule) -> None:
     prefix = keys.pack_small_id(schedule.id)
     if cursor.set_range(prefix) and cursor.key().startswith(prefix):
         return
-    oldest_ms = due.next_due_ms(context, _ALL_SHARDS)
+    oldest_ms = context.due.next_due_ms(_ALL_SHARDS)
     needed_ms = context.now_ms if oldest_ms is None else min(oldest_ms, context.now_ms)
     kept = limits.CATCH_UP_MAX if catch_up.needs_old_ticks(context, schedule.id) else 1
     newest = context.ticks.timetable(schedule).newest_number(context.now_ms)

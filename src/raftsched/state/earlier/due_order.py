@@ -1,4 +1,4 @@
-"""Takes due jobs from the due index in the order of cluster level 1, for the Fire command in firing.py."""
+"""Takes due jobs from the due index in the orders of levels 1 to 3."""
 
 from __future__ import annotations
 
@@ -15,10 +15,15 @@ from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.due_rows import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
 
 
+def take_merged(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
+    """Replaces `take` at levels 2 and 3."""
+    return due_rows.take(context.writer, shards, context.now_ms, limit)
+
+
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
     """Removes up to `limit` jobs and retries that are due. Returns them, and whether more are due.
 
-    `due_rows.take` merges the shards by exact time and id. This function orders them only by second, and within each
+    `take_merged` merges the shards by exact time and id. This function orders them only by second, and within each
     second empties one shard before it starts the next.
     """
     cursor = context.writer.cursor(context.tables.due)

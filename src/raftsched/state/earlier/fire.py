@@ -21,18 +21,19 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.fire import MAX_FIRED, checked_shards
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.earlier import due_order
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.fire_batch import Batch, DueJobs, select_batchable, track_new_executions
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
-from raftsched.state.rules.due_index import due
-from raftsched.state.rules.due_index.due import Taken
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier import due_rows
+from raftsched.store.earlier.due_rows import Taken
 from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 
@@ -77,7 +78,7 @@ def apply_fire_at_level_3(context: ApplyContext, command: command_pb2.Fire) -> F
 
     Raises InvalidField.
     """
-    return fire_with(context, command, due.take, Batch, _fire_jobs)
+    return fire_with(context, command, due_order.take_merged, Batch, _fire_jobs)
 
 
 def fire_with(
@@ -112,7 +113,7 @@ def fire_with(
         earlier_retries.make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0
     if (batch.due_jobs or batch.singly) and not more:
-        due_ms = due.next_due_ms(context, shards)
+        due_ms = context.due.next_due_ms(shards)
         more = due_ms is not None and due_ms <= context.now_ms
     count, written = len(taken) - left, context.writer.written_rows - rows_before
     return Fired(
@@ -127,7 +128,7 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     """
     end = keys.pack_id(context.now_ms + 1)
     named = [key for key in id_columns.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
-    kinds = due.remove_named(context, named)
+    kinds = due_rows.remove_named(context.writer, named)
     return Taken.of((key, kinds[key]) for key in dict.fromkeys(named) if key in kinds)
 
 
@@ -143,7 +144,7 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
     for schedule, same in grouped([job_row[rows.JOB_SCHEDULE] for _, _, job_row in left], left):
         kind = rows.DUE_TICK if schedule != rows.NO_SCHEDULE else rows.DUE_FIRST
         times_ms = [keys.due_ms_of(place) for place, _, _ in same]
-        due.put_jobs(context, [keys.unpack_id(job_key) for _, job_key, _ in same], times_ms, kind)
+        context.due.put_jobs([keys.unpack_id(job_key) for _, job_key, _ in same], times_ms, kind)
     return len(left)
 
 
@@ -392,6 +393,6 @@ def _write(context: ApplyContext, batch: Batch) -> None:
         # Sorting by id lets jobs with consecutive ids share a row of the due index again.
         due_jobs, times_ms = sorted(due_jobs), dict(zip(due_jobs, due_ms, strict=True))
         due_ms = [times_ms[job] for job in due_jobs]
-    due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
+    context.due.put_jobs(due_jobs, due_ms, rows.DUE_TICK)
     if batch.awaiting_ticks_keys:
         writer.put_same(tables.awaiting_ticks, batch.awaiting_ticks_keys, b"")

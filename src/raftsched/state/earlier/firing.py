@@ -14,9 +14,8 @@ from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.earlier import due_order, fire, fire_order
 from raftsched.state.earlier.fire_batch import Batch, DueJobs
 from raftsched.state.results import Fired
-from raftsched.state.rules.due_index import due
-from raftsched.state.rules.due_index.due import Taken
 from raftsched.store import rows
+from raftsched.store.earlier.due_rows import Taken
 
 # The size that level 1 assumes for a busy worker's lease block; see `_interleave_lanes`.
 _LEASED_TOGETHER = 1_000
@@ -27,7 +26,7 @@ def apply_fire_at_level_1(context: ApplyContext, command: command_pb2.Fire) -> F
 
 
 def apply_fire_at_level_2(context: ApplyContext, command: command_pb2.Fire) -> Fired:
-    return fire.fire_with(context, command, due.take, _EagerlyNumberedBatch, _fire_by_rules)
+    return fire.fire_with(context, command, due_order.take_merged, _EagerlyNumberedBatch, _fire_by_rules)
 
 
 class _EagerlyNumberedBatch(Batch):

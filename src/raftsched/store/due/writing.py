@@ -48,12 +48,18 @@ class DueIndex:
         self._added[key] = kind
         self._writer.written_rows += 1
 
-    def remove(self, named: Iterable[bytes]) -> int:
+    def remove(self, key: bytes) -> bool:
+        """Removes the key, and returns whether it was in the index."""
+        if not self.contains(key):
+            return False
+        if self._added.pop(key, None) is None:
+            self._removed.add(key)
+        self._writer.written_rows += 1
+        return True
+
+    def remove_many(self, named: Collection[bytes]) -> int:
         """Removes those of the keys that are in the index, and returns their number."""
-        found = set(filter(self.contains, named))
-        self._removed.update(key for key in found if self._added.pop(key, None) is None)
-        self._writer.written_rows += len(found)
-        return len(found)
+        return len(self.take_named(named).jobs)
 
     def flush(self) -> None:
         if self._removed:

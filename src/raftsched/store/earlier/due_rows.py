@@ -85,7 +85,10 @@ class DueIndexOfLevel3(DueIndex):
     def put(self, key: bytes, kind: bytes) -> None:
         self._writer.put(self._table, key, kind)
 
-    def remove(self, named: Iterable[bytes]) -> int:
+    def remove(self, key: bytes) -> bool:
+        return bool(self.remove_many([key]))
+
+    def remove_many(self, named: Iterable[bytes]) -> int:
         return len(remove_named(self._writer, named))
 
     def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:

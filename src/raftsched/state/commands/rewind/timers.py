@@ -7,7 +7,6 @@ now the future is moved back, so that it keeps the time that it had left. Other 
 from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.firing import backfill_steps
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.scheduler.limits import slot_of_row
@@ -90,8 +89,8 @@ def _move_retry(context: ApplyContext, key: bytes) -> bool:
     # An attempt that was leased before the rewind may have failed after it. Its retry time is then already correct.
     is_correct = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
     retry_ms = execution.changed_ms if is_correct else max(context.now_ms, execution.changed_ms - excess_ms)
-    due.remove(context, key)
-    due.put(context, keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
+    context.due.remove(key)
+    context.due.put(keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
     context.executions.put(
         execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms), same_state=True
     )

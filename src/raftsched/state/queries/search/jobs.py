@@ -6,7 +6,6 @@ from heapq import merge
 from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
 from raftsched.store import keys, rows
-from raftsched.store.cursors import rows_beyond
 from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table

@@ -13,7 +13,6 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.jobs import job_table
@@ -112,8 +111,8 @@ def write_jobs(
     job_keys = id_columns.pack_id_range(first, len(job_rows))
     job_table.append(writer, job_keys, job_rows)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, job_keys, job_rows)
-    due.put_jobs(context, *due_first, rows.DUE_FIRST)
-    due.put_jobs(context, *due_tick, rows.DUE_TICK)
+    context.due.put_jobs(*due_first, rows.DUE_FIRST)
+    context.due.put_jobs(*due_tick, rows.DUE_TICK)
     if any(jobs.payloads):
         payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)

@@ -31,12 +31,14 @@ def put(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 def remove(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Removes a waiting job. Raises ImpossibleState when it is not in the index."""
-    remove_many(context, [(job_key, job_row)])
+    if not context.due.remove(key_of(context, job_key, job_row)):
+        raise ImpossibleState(f"a waiting job is missing from the due index: {keys.unpack_id(job_key)}")
+    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
 
 
 def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """Removes waiting jobs (keys and rows). Raises ImpossibleState when one is not in the index."""
-    removed = context.due.remove([key_of(context, job_key, job_row) for job_key, job_row in jobs])
+    removed = context.due.remove_many([key_of(context, job_key, job_row) for job_key, job_row in jobs])
     if removed != len(jobs):
         named = ", ".join(str(keys.unpack_id(job_key)) for job_key, _ in jobs[:_NAMED_IN_ERROR])
         raise ImpossibleState(f"some of these waiting jobs are missing from the due index: {named}")

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from raftsched.store.jobs import job_heads
 from raftsched.state.context import ApplyContext
-from raftsched.store import arrays, rows
+from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.due import reading, spans
+from raftsched.store.jobs import job_heads
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,6 @@ import numpy as np
 from raftsched.model import suspicion
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, failures, run_times
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
@@ -56,7 +55,7 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
         # The attempts ended without crashing their workers, so the executions are no longer suspects.
         waiting = retried.changed(status=ExecutionState.FAILED, suspicion=suspicion.NONE)
         context.executions.write(run_times.before_backoffs(context, waiting))
-        due.put_retries_at(context, retried["job"], retried.ids, retry_ms[is_retried])
+        context.due.put_retries(retried["job"], retried.ids, retry_ms[is_retried])
     if len(retried) < len(failed):
         _make_dead_letters(context, failed.where(~is_retried), retry_ms[~is_retried] == _TOO_LATE)
 

@@ -12,7 +12,6 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import attempts, completions, run_times
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
@@ -313,7 +312,7 @@ def _schedule_retry(
     )
     context.executions.put(execution_key, execution_row)
     key = keys.due(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(execution_key))
-    due.put(context, key, rows.DUE_RETRY)
+    context.due.put(key, rows.DUE_RETRY)
 
 
 def _make_dead_letter(

@@ -7,7 +7,6 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions.readiness import make_ready
 from raftsched.state.rules.executions.transitions import RETRY, is_in
 from raftsched.store import arrays, keys, rows
@@ -17,7 +16,7 @@ from raftsched.store.arrays import Ints
 def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Removes a FAILED or SNOOZED execution from the due index before its backoff has ended."""
     execution, decoded = keys.unpack_id(execution_key), rows.ExecutionRow.unpack(execution_row)
-    if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
+    if not context.due.remove(keys.due(decoded.job, decoded.changed_ms, execution)):
         raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
 
 

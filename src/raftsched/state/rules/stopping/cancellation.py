@@ -11,7 +11,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import work_queue
-from raftsched.state.rules.due_index import due, due_entry
+from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
@@ -101,7 +101,7 @@ def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row
         ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
     elif status in (ExecutionState.FAILED, ExecutionState.SNOOZED):
         decoded = rows.ExecutionRow.unpack(execution_row)
-        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):
+        if not context.due.remove(keys.due(decoded.job, decoded.changed_ms, number)):
             raise ImpossibleState(f"execution {number} waits to run again but has no due row")
     else:
         lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)

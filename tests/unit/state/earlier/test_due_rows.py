@@ -11,7 +11,6 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.earlier import due_order
 from raftsched.state.results import Fired
-from raftsched.state.rules.due_index import due
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.columns import Segment, within_chunks
@@ -60,7 +59,7 @@ def test_removing_one_job_writes_at_most_three_rows(node: Node, job: int) -> Non
     node.create(ADJACENT_IDS - 1, due_ms=START_MS + 1)
     context = node.machine._context
     before = context.writer.written_rows
-    assert due.remove(context, keys.due(job, START_MS + 1))
+    assert context.due.remove(keys.due(job, START_MS + 1))
     assert context.writer.written_rows - before <= 3
     assert len(node.table("due")) == ADJACENT_IDS - 2
 
@@ -111,13 +110,13 @@ class DueIndex(RuleBasedStateMachine):
         waiting = self.waiting()
         jobs = [job for job in range(first, first + count) if job not in waiting]
         times_ms = [START_MS + 500 * times[at * len(times) // len(jobs)] for at in range(len(jobs))]
-        due.put_jobs(self.context, jobs, times_ms, kind)
+        self.context.due.put_jobs(jobs, times_ms, kind)
         self.kinds.update((keys.due(job, time_ms), kind) for job, time_ms in zip(jobs, times_ms, strict=True))
 
     @rule(job=st.integers(1, MAX_JOBS), execution=st.integers(1, 3), time=st.integers(-3, 3))
     def put_retry(self, job: int, execution: int, time: int) -> None:
         key = keys.due(job, START_MS + 500 * time, execution)
-        due.put(self.context, key, rows.DUE_RETRY)
+        self.context.due.put(key, rows.DUE_RETRY)
         self.kinds[key] = rows.DUE_RETRY
 
     @rule(first=st.integers(1, MAX_JOBS), count=st.integers(1, 150), step=st.integers(1, 2), time=st.integers(-3, 3))
@@ -142,7 +141,7 @@ class DueIndex(RuleBasedStateMachine):
     @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
     def take(self, shards: set[int], limit: int, level: int) -> None:
         self.context.level = level
-        taken, more = (due if level == 2 else due_order).take(self.context, sorted(shards), limit)
+        taken, more = (due_order.take_merged if level == 2 else due_order.take)(self.context, sorted(shards), limit)
         ready = self.ready(shards)
         asked = ready[:limit]
         if level == 2:
@@ -188,7 +187,7 @@ class DueIndex(RuleBasedStateMachine):
         if not hasattr(self, "kinds"):
             return
         assert dict(self.node.table("due")) == self.kinds
-        assert due.next_due_ms(self.context, SHARDS) == min(map(keys.due_ms_of, self.kinds), default=None)
+        assert self.context.due.next_due_ms(SHARDS) == min(map(keys.due_ms_of, self.kinds), default=None)
         for key in list(self.kinds)[:3]:
             assert self.context.due.contains(key)
         assert not self.context.due.contains(keys.due(1, START_MS + 7))
