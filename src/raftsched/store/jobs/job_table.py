@@ -117,10 +117,9 @@ def append(writer: Writer, job_keys: Sequence[bytes], job_rows: Sequence[bytes])
     page_keys = [_page_key(job_keys[max(0, start)]) for start in starts]
     pages = [bytes(entries[max(0, start) * ENTRY_BYTES : (start + PAGE_IDS) * ENTRY_BYTES]) for start in starts]
     if begun := writer.get(tables.job_heads, page_keys[0]):
-        # The page is deleted and appended again, because only appending leaves LMDB's pages full when it splits them.
-        writer.delete(tables.job_heads, page_keys[0])
-        pages[0] = begun + pages[0]
-    writer.put_many(tables.job_heads, page_keys, pages, append=True)
+        writer.put(tables.job_heads, page_keys.pop(0), begun + pages.pop(0))
+    if pages:
+        writer.put_many(tables.job_heads, page_keys, pages, append=True)
 
 
 def put(writer: Writer, job_key: bytes, job_row: bytes) -> None:
@@ -163,7 +162,7 @@ def _put_in_page(writer: Writer, page_key: bytes, jobs: Iterable[_Row]) -> None:
 def split(writer: Writer, job_keys: Sequence[bytes]) -> None:
     """Moves the heads of jobs that are stored as whole rows into pages. The keys must ascend."""
     tables = writer.tables
-    job_rows = writer.get_all(tables.jobs, job_keys)
+    job_rows = get_all(writer, job_keys)
     writer.put_many(tables.jobs, job_keys, [job_row[HEAD_BYTES:] for job_row in job_rows])
     for page_key, jobs in groupby(zip(job_keys, job_rows, strict=True), lambda job: _page_key(job[0])):
         entries = _entries(writer.get(tables.job_heads, page_key) or b"")

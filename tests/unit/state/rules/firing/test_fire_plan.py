@@ -1,0 +1,104 @@
+"""Firing as arrays gives any mix of jobs the same history as firing them singly, and leaves their definitions alone."""
+
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.memory import next_ticks
+from raftsched.state.results import Fired
+from raftsched.state.rules.firing.fire_plan import FirePlan
+from raftsched.v1 import job_pb2
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, minute, minutely
+
+CATCH_UP: list[dict[str, int]] = [
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "catch_up_interval_ms": 5_000},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_NONE},
+    {"catch_up_window_ms": 10_000},
+]
+OVERLAP = [job_pb2.OVERLAP_POLICY_SKIP] * 3 + [job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.OVERLAP_POLICY_QUEUE]
+
+
+def any_settings(chance: random.Random) -> dict[str, Any]:
+    settings: dict[str, Any] = {"due_ms": minute(chance.randint(1, 3)), "overlap": chance.choice(OVERLAP)}
+    if chance.random() < 0.15:
+        return settings
+    ticks = chance.choice((3, 40))
+    cron = {"ticks_ms": minutely(ticks), "expression": f"0-{ticks} * * * *"}
+    settings |= cron if chance.random() < 0.5 else {"every_ms": chance.choice((30_000, 60_000, 77_777))}
+    rare: list[list[dict[str, int]]] = [
+        CATCH_UP,
+        [{"jitter_ms": 900}, {"jitter_ms": 10_000}, {"jitter_ms": 900, "jitter_around": True}],
+        [{"start_deadline_ms": 20_000}, {"max_runs": 3}],
+    ]
+    for choices in rare:
+        settings |= chance.choice(choices) if chance.random() < 0.35 else {}
+    return settings
+
+
+def history(node: Node, seed: int) -> list[object]:
+    """Runs jobs through delays and overlaps. A node of level 3 rises while only some of its due jobs have fired."""
+    chance = random.Random(seed)
+    jobs = [job for _ in range(30) for job in node.create(2, **any_settings(chance))]
+    session, minutes = node.open_session(ttl_ms=3_600_000), 0
+    for number in range(6):
+        minutes += chance.choice((1, 1, 3))
+        node.now_ms = minute(minutes) + chance.choice((0, 900, 25_000))
+        node.fire(7)
+        if number == 1:
+            node.do(command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
+        while node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=40)).more:
+            pass
+        if chance.random() < 0.6:
+            while len((leased := node.lease(session)).executions):
+                node.ack(leased.token, leased.executions)
+    node.check()
+    runs = [[(one.scheduled_for_ms, one.fired_ms, one.status) for one in node.executions_of(job)] for job in jobs]
+    heads = [(row.state, row.scheduled_for_ms) for row in map(node.job, jobs)]
+    return [*runs, *heads, node.table("skipped"), sorted(node.table("due"))]
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 12))])
+def test_any_mix_fires_as_it_does_singly(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    found = history(node, seed)
+    reference = Node(tmp_path / "reference")
+    monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))
+    assert found == history(reference, seed)
+    reference.machine.close()
+
+
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
+def test_restarts_and_a_tiny_cache_change_no_row(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    history(node, 99)
+    monkeypatch.setattr(next_ticks, "_MOST_SLOTS", 2)
+    replica = Node(tmp_path / "replica", level=levels.LEVEL_3)
+    for number, entry in enumerate(node.entries):
+        replica.apply(entry)
+        if number % 7 == 0:
+            replica.machine.commit()
+            replica.reopen()
+    assert replica.dump() == node.dump()
+    replica.machine.close()
+
+
+def test_firing_changes_no_definition(node: Node) -> None:
+    node.create(40, every_ms=MINUTE_MS, labels={"team": "a"})
+    before = node.dump()["jobs"]
+    node.fire()
+    assert node.job(40).scheduled_for_ms == START_MS + MINUTE_MS
+    assert node.dump()["jobs"] == before
+
+
+def test_a_large_fire_is_light_unless_it_records_skipped_ticks(node: Node) -> None:
+    node.create(1_000, every_ms=MINUTE_MS)
+    fire = command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)
+    assert node.want(Fired, fire).is_light
+    node.advance(MINUTE_MS)
+    assert not node.want(Fired, fire).is_light

@@ -1,0 +1,116 @@
+"""The table of jobs behaves like a dict of whole rows, whether its rows are stored whole or split."""
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.model import levels
+from raftsched.model.errors import ImpossibleState, StoreCorrupt
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.environment import Store
+from raftsched.store.formats import format_of_level
+from raftsched.store.jobs import job_table
+from raftsched.store.jobs.job_heads import JobHeads, profiles_of
+from raftsched.store.meta import meta_keys
+from raftsched.store.writer import Writer
+
+
+@pytest.fixture
+def writer(tmp_path: Path) -> Iterator[Writer]:
+    store = Store(tmp_path, map_size=1 << 28, durable=False)
+    made = Writer(store)
+    set_level(made, levels.LEVEL_4)
+    yield made
+    store.close()
+
+
+def set_level(writer: Writer, level: int) -> None:
+    writer.put(writer.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(level)))
+
+
+def any_row(chance: random.Random) -> bytes:
+    name = chance.randbytes(chance.randrange(9))
+    return rows.JOB.pack(chance.randint(1, 9), *(chance.getrandbits(32) for _ in range(7)), len(name)) + name
+
+
+def append(writer: Writer, first: int, count: int) -> dict[bytes, bytes]:
+    chance = random.Random(first)
+    new = {job_key: any_row(chance) for job_key in id_columns.pack_id_range(first, count)}
+    job_table.append(writer, list(new), list(new.values()))
+    return new
+
+
+def change_some(writer: Writer, model: dict[bytes, bytes], chance: random.Random) -> None:
+    some = chance.sample(list(model), min(len(model), chance.choice((1, 5, 60))))
+    match chance.choice(("put", "put_heads", "arrays", "delete")):
+        case "put":
+            for job_key in some:
+                model[job_key] = any_row(chance)
+                job_table.put(writer, job_key, model[job_key])
+        case "put_heads":
+            model |= {key: rows.changed_job(model[key], scheduled_for_ms=chance.getrandbits(40)) for key in some}
+            job_table.put_heads(writer, some, [model[key] for key in some])
+        case "arrays":
+            heads = JobHeads(writer, arrays.unpack(b"".join(some)))
+            heads.records["last_execution"] = heads.ids
+            heads.write()
+            model |= {key: rows.changed_job(model[key], last_execution=key) for key in some}
+        case "delete":
+            job_table.delete(writer, sorted(some))
+            for job_key in some:
+                del model[job_key]
+
+
+def check_reads(writer: Writer, model: dict[bytes, bytes], asked: list[bytes]) -> None:
+    ordered, wanted, start = sorted(model.items()), list(map(model.get, asked)), asked[0]
+    assert job_table.count(writer) == len(model)
+    assert list(job_table.scan(writer)) == ordered
+    assert list(job_table.scan_beyond(writer, start)) == [one for one in ordered if one[0] > start]
+    backwards = job_table.scan_beyond(writer, start, backwards=True)
+    assert list(backwards) == [one for one in reversed(ordered) if one[0] < start]
+    assert job_table.get_each(writer, asked) == [job_table.get(writer, key) for key in asked] == wanted
+    profiles = profiles_of(writer, arrays.unpack(b"".join(asked))).tolist()
+    assert profiles == [int.from_bytes((row or b"")[rows.JOB_PROFILE]) for row in wanted]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_any_changes_match_a_dict_and_leave_nothing_behind(writer: Writer, seed: int) -> None:
+    chance = random.Random(seed)
+    set_level(writer, levels.LEVEL_3)
+    model, following = append(writer, 1, 150), 151
+    check_reads(writer, model, id_columns.pack_id_range(140, 20))
+    set_level(writer, levels.LEVEL_4)
+    for _ in range(60):
+        model |= append(writer, following, count := chance.choice((1, 1, 1, 2, 32, 70)))
+        following += count
+        change_some(writer, model, chance)
+        check_reads(writer, model, [keys.pack_id(chance.randrange(following + 40)) for _ in range(30)])
+    job_table.delete(writer, sorted(model))
+    assert job_table.count(writer) == writer.entries(writer.tables.job_heads) == 0
+
+
+def test_a_surviving_job_keeps_only_its_own_entry(writer: Writer) -> None:
+    job_table.delete(writer, list(append(writer, 1, 100))[1:])
+    assert [len(page) for _, page in writer.cursor(writer.tables.job_heads)] == [job_table.ENTRY_BYTES]
+
+
+@pytest.mark.parametrize(("at_once", "per_page"), [(1, 90), (500, 120)])
+def test_new_jobs_fill_the_pages_of_the_database(writer: Writer, at_once: int, per_page: int) -> None:
+    for first in range(1, 3_001, at_once):
+        append(writer, first, at_once)
+    assert writer.view().txn.stat(writer.tables.job_heads)["leaf_pages"] <= 3_000 / per_page
+
+
+def test_missing_jobs_and_missing_heads_are_errors(writer: Writer) -> None:
+    append(writer, 1, 40)
+    with pytest.raises(ImpossibleState):
+        JobHeads(writer, arrays.ints([41]))
+    writer.delete(writer.tables.job_heads, keys.pack_id(32))
+    with pytest.raises(StoreCorrupt):
+        job_table.get(writer, keys.pack_id(33))
+    with pytest.raises(StoreCorrupt):
+        JobHeads(writer, arrays.ints([33]))
+    with pytest.raises(StoreCorrupt):
+        list(job_table.scan(writer))
