@@ -30,6 +30,34 @@ Call = Callable[[], Any]
 Continuation = Callable[[Any], Call | None]
 
 
+class _Wakeups:
+    """A blocking queue that serves the thread that has waited the shortest, whose stack is still in the CPU's cache.
+
+    Invariant: `_sleeping` or `_unclaimed` is empty. Both change under `_lock`.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        # A queue for each waiting thread, and the items that were put while no thread waited.
+        self._sleeping: list[queue.SimpleQueue[bool]] = []
+        self._unclaimed: deque[bool] = deque()
+
+    def put(self, item: bool) -> None:
+        with self._lock:
+            if self._sleeping:
+                self._sleeping.pop().put(item)
+            else:
+                self._unclaimed.append(item)
+
+    def get(self) -> bool:
+        own: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        with self._lock:
+            if self._unclaimed:
+                return self._unclaimed.popleft()
+            self._sleeping.append(own)
+        return own.get()
+
+
 class DaemonThreads:
     """A pool of up to `limit` daemon threads for one event loop. The caller keeps at most `limit` calls in flight.
 
@@ -51,7 +79,7 @@ class DaemonThreads:
         # The finished calls that wait for the event loop, as (future, continuation, result, error).
         self._ended: deque[tuple[asyncio.Future[Any], Continuation | None, Any, BaseException | None]] = deque()
         # Idle threads block on this queue. True wakes one thread, and False makes one exit.
-        self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._wakeups = _Wakeups()
         # Whether a thread, or the event loop, has been woken and has not yet checked its queue.
         self._thread_wakeup_pending = False
         self._loop_wakeup_pending = False
