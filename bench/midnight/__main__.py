@@ -108,7 +108,7 @@ def main() -> None:
         "--start-s",
         type=int,
         default=Setup().start_s,
-        help="with --stores, the time for nodes and workers to start (12)",
+        help="with --stores, the time for nodes and workers to start (20)",
     )
     baseline = parser.add_mutually_exclusive_group()
     baseline.add_argument("--release", action="store_true", help="compare with the previous release")

@@ -43,7 +43,7 @@ class Setup:
     protected: bool = False
     handler_ms: float = 0.0
     stores: Path | None = None
-    start_s: int = 12
+    start_s: int = 20
 
 
 def client_of(cluster: Cluster, addresses: list[str]) -> SyncClient:
