@@ -13,6 +13,7 @@ fingerprints that release 0.1.0 stored, so they must never change:
 
 import struct
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -89,6 +90,8 @@ def _with_length(number: int, content: bytes) -> bytes:
     return _varint(number << 3 | _WITH_LENGTH) + _varint(len(content)) + content
 
 
+# Most values are the same few tags and lengths.
+@lru_cache(maxsize=1_024)
 def _varint(value: int) -> bytes:
     if value <= 0x7F:
         return value.to_bytes()

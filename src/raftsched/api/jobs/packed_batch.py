@@ -2,9 +2,9 @@
 
 It is several times faster than `convert.py`, and must produce a command with the same effect and the same fingerprint,
 the hash by which a retry is recognized. It needs cluster level 2. The fields that typically differ between jobs (name,
-payload, labels, tenant and concurrency key) are extracted into columns. The remaining bytes of a job, its *rest*, are
-usually the same for many jobs, so each distinct rest is decoded and validated only once. A rest's settings give a
-*profile template*: the job's profile without its tenant and concurrency key.
+payload, labels, tenant, concurrency key and cron schedule) are extracted into columns. The remaining bytes of a job,
+its *rest*, are usually the same for many jobs, so each distinct rest is decoded and validated only once. A rest's
+settings give a *profile template*: the job's profile without its tenant and concurrency key.
 """
 
 from collections import defaultdict, deque
@@ -24,6 +24,7 @@ from raftsched.api.jobs.convert import (
     with_length,
 )
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, ProfileTemplate, job_settings, profile_template
+from raftsched.api.schedules.cached_crons import simple_cron
 from raftsched.api.schedules.recurrence import is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
@@ -34,6 +35,7 @@ from raftsched.v1 import job_pb2
 
 # A schedule as requested: the name of its field, its serialized value, and the namespace of its calendars.
 _Asked = tuple[str, bytes, str]
+_EMPTY_CRON = JobParts(cron=b"").SerializeToString()
 
 
 class _NeedsPlainPathError(Exception):
@@ -78,8 +80,11 @@ class _PackedBuilder(CommandBuilder):
         if max(map(len, payloads)) > limits.PAYLOAD_MAX_BYTES:
             raise _NeedsPlainPathError
         tenants, keys = [job.tenant for job in jobs], [job.concurrency_key for job in jobs]
-        _clear(jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys)
-        rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), strict=True)]
+        crons = [job.cron for job in jobs]
+        _clear(
+            jobs, labels=label_counts, name=names, payload=payloads, tenant=tenants, concurrency_key=keys, cron=crons
+        )
+        rests = [*zip(map(JobParts.SerializeToString, jobs), map(bool, keys), crons, strict=True)]
         placed = {rest: self._place_rest(*rest) for rest in dict.fromkeys(rests)}
         templates, schedules, asked_ms, due_ms, delayed = zip(*map(placed.__getitem__, rests), strict=True)
         profiles = [*map(self._add_profile, map(ProfileTemplate.filled, templates, tenants, keys))]
@@ -121,8 +126,10 @@ class _PackedBuilder(CommandBuilder):
                 prints[number] += print_of[value]
         return counts, prints
 
-    def _place_rest(self, rest: bytes, has_concurrency_key: bool) -> tuple[ProfileTemplate, int, int, int, bool]:
-        """Validates a job's rest.
+    def _place_rest(
+        self, rest: bytes, has_concurrency_key: bool, cron: bytes
+    ) -> tuple[ProfileTemplate, int, int, int, bool]:
+        """Validates a job's rest, and its serialized cron schedule if it has one.
 
         Returns its profile template, its schedule's index in the command, the run or start time as requested (for the
         fingerprint), its due time, and whether it has a `delay`.
@@ -130,25 +137,48 @@ class _PackedBuilder(CommandBuilder):
         The settings and the schedule are cached separately, since a batch has far fewer of each than combinations of
         both.
         """
-        parts = JobParts.FromString(rest)
-        kind = parts.WhichOneof("schedule")
-        # Jobs without a schedule, with dependencies or with an empty name are left to the job-by-job conversion.
-        # Non-empty names were moved into their column, so a name that is still in the rest is empty, which is invalid.
-        if kind is None or kind == "dependencies" or parts.HasField("name"):
-            raise _NeedsPlainPathError
-        schedule = getattr(parts, kind)
-        setattr(parts, kind, b"")
-        template, namespace = _template_without_schedule(parts.SerializeToString(), has_concurrency_key)
-        if template is None or (times := self._by_schedule.get(asked := (kind, schedule, namespace))) is None:
-            job = _parse_strictly(rest, has_concurrency_key)
-            if is_hashed_cron(job.cron):
-                # The value of a hashed cron field depends on the job's name, which is not part of the rest.
-                raise _NeedsPlainPathError
-            if template is None:
-                template, times = self._template_and_times(job)
-            else:
-                times = self._by_schedule[asked] = self._times(job, delays.NO_BOUNDS)
+        kind, schedule, emptied = ("cron", cron, rest + _EMPTY_CRON) if cron else _split_schedule(rest)
+        template, namespace = _template_without_schedule(emptied, has_concurrency_key)
+        if template is None:
+            template, times = self._template_and_times(_whole_job(rest, has_concurrency_key, cron))
+        elif (asked := (kind, schedule, namespace)) in self._by_schedule:
+            times = self._by_schedule[asked]
+        else:
+            times = self._add_simple_cron(cron) or self._times(
+                _whole_job(rest, has_concurrency_key, cron), delays.NO_BOUNDS
+            )
+            self._by_schedule[asked] = times
         return template, *times, kind == "delay"
+
+    def _add_simple_cron(self, cron: bytes) -> Times | None:
+        """Like `_times`, from a cache that requests share. Returns None for any other kind of schedule."""
+        simple = simple_cron(cron, self._now_ms) if cron else None
+        if simple is None:
+            return None
+        if simple.canonical not in self._schedule_indexes:
+            simple.fill(self._create.schedules.add(), self._now_ms)
+            self._schedule_indexes[simple.canonical] = len(self._create.schedules)
+        return self._schedule_indexes[simple.canonical], 0, 0
+
+
+def _split_schedule(rest: bytes) -> tuple[str, bytes, bytes]:
+    """Returns the name of the schedule's field, its serialized value, and the rest with that field emptied."""
+    parts = JobParts.FromString(rest)
+    kind = parts.WhichOneof("schedule")
+    if kind is None or kind == "dependencies":
+        raise _NeedsPlainPathError
+    schedule = getattr(parts, kind)
+    setattr(parts, kind, b"")
+    return kind, schedule, parts.SerializeToString()
+
+
+def _whole_job(rest: bytes, has_concurrency_key: bool, cron: bytes) -> job_pb2.Job:
+    """Returns a job with the settings and the schedule."""
+    job = _parse_strictly(rest + JobParts(cron=cron).SerializeToString() if cron else rest, has_concurrency_key)
+    if cron and is_hashed_cron(job.cron):
+        # The value of a hashed cron field depends on the job's name, which is not part of the rest.
+        raise _NeedsPlainPathError
+    return job
 
 
 @lru_cache(maxsize=16_384)
@@ -158,6 +188,9 @@ def _template_without_schedule(serialized: bytes, has_concurrency_key: bool) -> 
     The template is None if some setting can be validated only together with the schedule.
     """
     job = _parse_strictly(serialized, has_concurrency_key)
+    if job.HasField("name"):
+        # Non-empty names were moved into their column, so this one is empty, which is invalid.
+        raise _NeedsPlainPathError
     if ties_settings_to_schedule(job):
         return None, job.namespace
     refuse_output_fields(job)

@@ -13,6 +13,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.creation import convert_request
+from raftsched.api.schedules.cached_crons import PERIOD_MS
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
@@ -24,6 +25,7 @@ from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import START_MS, Node, profile
 
 LABELS = [("a", ""), ("a", "ü\u00a0"), ("ab", "c"), ("z", "1"), ("z", "2"), (WATCH_LABEL, WATCH_VALUE)]
+DAILY = job_pb2.Cron(expression="@daily").SerializeToString()
 UNKNOWN_FIELD = b"\xf8\x7f\x01"
 
 
@@ -88,6 +90,33 @@ def test_a_job_with_a_tenant_and_a_key_of_its_own_is_checked_with_few_calls() ->
     assert sum(entry.callcount for entry in profiler.getstats()) / count < 16
 
 
+def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job() -> None:
+    rng = random.Random(1)
+    expressions = ("* * * * * *", "*  * * * *", "* * * * *", "2 * * * *", "30 2 * * *", "2 8 * * 6", "0 0 29 2 *")
+    crons: list[dict[str, Any]] = [
+        *({"expression": one, "time_zone": zone} for one in expressions for zone in ("", "Europe/Berlin")),
+        {"expression": "@every 5m"},
+        {"expression": "1 * * * *", "more_expressions": ["3 * * * *"], "fold": job_pb2.FOLD_POLICY_BOTH},
+        {"expression": "* * * * *", "end": {"seconds": START_MS // 1000 + 1_000}},
+        {"expression": "* * * * *", "exclude": ["7 * * * *"]},
+    ]
+    request = job_pb2.BatchCreateJobsRequest(jobs=[job(run_at=None, cron=cron) for cron in crons], request_id="key")
+    for later_ms in (-1, 0, 1, 60_000, 120_000, PERIOD_MS - 1, *(rng.randrange(2 * PERIOD_MS) for _ in range(20))):
+        singly, packed = (
+            convert_request(request, START_MS + later_ms, no_calendar, level=level).create_jobs for level in (1, 2)
+        )
+        assert packed.packed.schedules[:] == [one.schedule for one in singly.jobs]
+        assert (packed.schedules[:], packed.fingerprint) == (singly.schedules[:], singly.fingerprint)
+
+
+def test_a_cron_schedule_of_an_earlier_batch_costs_few_calls() -> None:
+    jobs = [job(run_at=None, cron={"expression": f"{minute} * * * *"}) for minute in range(60)]
+    command(jobs, 2)
+    with cProfile.Profile(builtins=False) as profiler:
+        command(jobs, 2)
+    assert sum(entry.callcount for entry in profiler.getstats()) / len(jobs) < 12
+
+
 def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
     jobs = [job(name=f"n{number}", run_at=None, cron={"expression": "H * * * *"}) for number in range(5)]
     assert command(jobs, 2) == command(jobs, 1)
@@ -109,6 +138,11 @@ def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
         (job(run_at=None), ".schedule"),
         (job(delay={"seconds": -1}), ".delay"),
         (job(start_delay={}), ".start_delay"),
+        (job(run_at=None, cron={}), ".cron.expression"),
+        (job(run_at=None, cron={"expression": "0 0 30 2 *"}), ".cron.expression"),
+        (job(run_at=None, cron={"expression": "@daily", "gap": 9}), ".cron.gap"),
+        (job(run_at=None, cron={"expression": "@daily"}, name=""), ".name"),
+        (job(run_at=None, cron=job_pb2.Cron.FromString(DAILY + UNKNOWN_FIELD)), ".cron"),
         (job(id=1), ".id"),
         (job(priority=10), ".priority"),
         (job(tenant="a\n"), ".tenant"),

@@ -8,6 +8,7 @@ import math
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import lru_cache
 from itertools import compress
+from operator import lt
 
 from google.protobuf.message import DecodeError
 
@@ -135,13 +136,11 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
 
 def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
     """Raises InvalidField unless the ticks ascend strictly, are later than `after_ms`, and are in range."""
-    previous_ms = after_ms
-    for tick_ms in ticks_ms:
-        if not previous_ms < tick_ms < MAX_DUE_MS:
-            raise InvalidField(
-                f"each tick must be later than the previous one, and below {MAX_DUE_MS:,} ms since 1970", field=field
-            )
-        previous_ms = tick_ms
+    bounded_ms = [after_ms, *ticks_ms[:], MAX_DUE_MS]
+    if ticks_ms and not all(map(lt, bounded_ms, bounded_ms[1:])):
+        raise InvalidField(
+            f"each tick must be later than the previous one, and below {MAX_DUE_MS:,} ms since 1970", field=field
+        )
 
 
 def check_jobs(
