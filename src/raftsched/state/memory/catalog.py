@@ -24,7 +24,7 @@ from raftsched.store.writer import Writer
 
 __all__ = ["MOST_INTERNED", "Catalog", "Profile", "Schedule", "read_namespace"]
 
-# The most decoded schedules or names in each cache. A cache that grows beyond this is cleared.
+# The most schedules, names or profile ids in each cache. A cache that grows beyond this is cleared.
 CACHE_ENTRIES = 50_000
 # The most profiles, and the most schedules, that can ever be created. Their ids have four bytes and are never reused,
 # and the same goes for names. A new profile or a new limit adds at most one name of each kind. The bound is lower than
@@ -76,6 +76,8 @@ class Catalog(ProfileCache):
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
         # Caches `namespace_of`, by the (kind, id) of the interned name.
         self._lane_namespaces: dict[tuple[int, int], str] = {}
+        # Caches `intern_profiles`. It is cleared when any profile is removed.
+        self._profile_ids: dict[bytes, int] = {}
         # The decoded schedules, by the 4-byte ids that rows hold.
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
@@ -89,6 +91,8 @@ class Catalog(ProfileCache):
 
     def trim(self) -> None:
         super().trim()
+        if len(self._profile_ids) > CACHE_ENTRIES:
+            self._profile_ids = {}
         if len(self._schedules) > CACHE_ENTRIES:
             self._schedules = {}
         if len(self._handler_names) > CACHE_ENTRIES:
@@ -175,7 +179,12 @@ class Catalog(ProfileCache):
 
     def intern_profiles(self, distinct: Sequence[bytes]) -> list[int]:
         """Like `intern_profile`, for many distinct messages. Returns their ids."""
-        return self._interner.profiles(distinct)
+        if self.marks.position is not None:
+            return self._interner.profiles(distinct)
+        # Between sweeps, interning an existing profile writes nothing, so the cache cannot make replicas differ.
+        if unknown := [serialized for serialized in distinct if serialized not in self._profile_ids]:
+            self._profile_ids.update(zip(unknown, self._interner.profiles(unknown), strict=True))
+        return [*map(self._profile_ids.__getitem__, distinct)]
 
     def note_lanes(self, queue: int, profile_ids: Sequence[int]) -> None:
         """Records whether the queue still has only one lane, given these new profiles."""
@@ -251,6 +260,7 @@ class Catalog(ProfileCache):
     def remove_profile(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.profiles, key)
         self._writer.delete(self._tables.profile_ids, profile_rows.id_key(value))
+        self._profile_ids.clear()
         self._forget_removed(keys.unpack_small_id(key))
 
     def remove_schedule(self, key: bytes, value: bytes) -> None:

@@ -18,7 +18,7 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, Result
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.replacement import retirement
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.environment import Table
 from raftsched.store.jobs import declared_keys, job_table, predecessors
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -102,8 +102,8 @@ def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
     if context.level < levels.LEVEL_3:
         return set()
     found = job_table.get_many(context.writer, [keys.pack_id(job) for job in jobs])
-    profiles = {job_row[rows.JOB_PROFILE] for _, job_row in found}
-    return {context.catalog.profile(profile).message.namespace for profile in profiles}
+    profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for _, job_row in found])
+    return {traits.source.namespace for traits in context.catalog.columns(profile_ids).counts}
 
 
 def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -> list[int]:

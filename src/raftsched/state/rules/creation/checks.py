@@ -43,7 +43,7 @@ def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
     """
     valid: list[command_pb2.Profile] = []
     try:
-        for data in command.profiles:
+        for data in command.profiles[:]:
             valid.append(_valid_profile(data))
     except InvalidField as error:
         error.field = f"profiles[{len(valid)}]{error.field}"
@@ -51,32 +51,31 @@ def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
     return valid
 
 
-# The same few profiles recur, and validating one costs as much as creating a job.
-@lru_cache(maxsize=32_768)
 def _valid_profile(data: bytes) -> command_pb2.Profile:
     """Validates one serialized profile. Raises InvalidField, whose field is a suffix such as ".tenant", or empty."""
     try:
         settings, tenant, key = profile_rows.split(data)
-        profile = _valid_common(settings)
+        profile, namespace_bytes, needs_key = _valid_settings(settings)
     except DecodeError:
         raise InvalidField("is not a serialized Profile message (a job's settings)", field="") from None
     if len(tenant) > keys.MAX_INTERNED_BYTES:
         raise InvalidField(f"must be at most {keys.MAX_INTERNED_BYTES} bytes in UTF-8", field=".tenant")
     # The concurrency key is stored as one string with the namespace and a separator byte, and the limit applies to that
     # string.
-    if len(profile.namespace.encode()) + len(key) >= keys.MAX_INTERNED_BYTES:
+    if namespace_bytes + len(key) >= keys.MAX_INTERNED_BYTES:
         raise InvalidField(
             f"must be at most {keys.MAX_INTERNED_BYTES - 1} bytes in UTF-8, together with the namespace",
             field=".concurrency_key",
         )
-    if bool(key) != bool(profile.concurrency_limit):
+    if bool(key) != needs_key:
         raise InvalidField("must be set together with concurrency_limit", field=".concurrency_key")
     return profile
 
 
 # Very many profiles differ only in tenant and concurrency key.
 @lru_cache(maxsize=2_048)
-def _valid_common(data: bytes) -> command_pb2.Profile:
+def _valid_settings(data: bytes) -> tuple[command_pb2.Profile, int, bool]:
+    """Returns the message, the size of its namespace, and whether it needs a concurrency key. Raises InvalidField."""
     profile = command_pb2.Profile.FromString(data)
     for name in ("namespace", "queue", "handler"):
         if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
@@ -109,7 +108,7 @@ def _valid_common(data: bytes) -> command_pb2.Profile:
     for name, allowed in _POLICIES.items():
         if getattr(profile, name) not in allowed:
             raise InvalidField("is not a valid policy", field=f".{name}")
-    return profile
+    return profile, len(profile.namespace.encode()), profile.concurrency_limit > 0
 
 
 def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:

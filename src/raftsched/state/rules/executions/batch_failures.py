@@ -71,7 +71,7 @@ def _first_began_ms(ended: ExecutionBatch) -> list[int]:
 def _retry_ms(context: ApplyContext, ended: ExecutionBatch, kinds: Sequence[Failure], began_ms: Sequence[int]) -> Ints:
     """Returns the time of each execution's next attempt, or _NEVER or _TOO_LATE."""
     found = []
-    profiles, counts = context.catalog.by_id(ended["profile"].tolist()), (ended["failures"] + 1).tolist()
+    profiles, counts = context.catalog.columns(ended["profile"]).settings(), (ended["failures"] + 1).tolist()
     for execution, profile, count, kind, first_ms in zip(
         ended.ids.tolist(), profiles, counts, kinds, began_ms, strict=True
     ):

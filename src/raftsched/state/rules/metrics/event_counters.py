@@ -43,9 +43,7 @@ def _due_ms(context: ApplyContext, fresh: ExecutionBatch, columns: ProfileColumn
     """
     due_ms = fresh["scheduled_for_ms"]
     if any(traits.jitter_ms for traits in columns.counts):
-        each = zip(
-            context.catalog.by_id(fresh["profile"].tolist()), fresh["job"].tolist(), due_ms.tolist(), strict=True
-        )
+        each = zip(columns.settings(), fresh["job"].tolist(), due_ms.tolist(), strict=True)
         due_ms = arrays.ints([profile.due_ms(job, tick_ms) for profile, job, tick_ms in each])
     return np.where(fresh.causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
