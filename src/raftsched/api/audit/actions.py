@@ -24,7 +24,7 @@ from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store, View
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, profile_rows
 from raftsched.store.jobs.calendar_rows import unpack_calendar
 from raftsched.v1 import access_pb2, alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
@@ -53,7 +53,8 @@ def _record_fields(*fields: str, name: str = "") -> Describe:
 
 
 def _create(create: command_pb2.CreateJobs, _store: Store) -> AuditRecord:
-    namespaces = {command_pb2.Profile.FromString(profile).namespace for profile in create.profiles}
+    distinct = {settings for settings, _, _ in map(profile_rows.split, create.profiles[:])}
+    namespaces = {command_pb2.Profile.FromString(settings).namespace for settings in distinct}
     return AuditRecord(
         action="workflow.create" if create.nodes else "",
         namespace=namespaces.pop() if len(namespaces) == 1 else "",

@@ -28,7 +28,8 @@ FEWEST_SLOTS, MOST_SLOTS = 1 << 8, 1 << 21
 # The settings that are sent to workers, beside the tenant. A lease carries them as a JobKind message (worker.proto).
 _IN_KIND = ("namespace", "handler", "queue", "content_type", "run_timeout_ms", "max_attempts")
 _STORED_ID = np.dtype(">u4")
-_ID_BOUND = 1 << 32
+# Above every id. It is odd because a dict hashes by the low bits, which should depend on both numbers of a pair.
+_ID_BOUND = (1 << 32) + 40_503
 
 
 class ProfileCache:

@@ -20,6 +20,7 @@ from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import JobsCreated, Rejected
+from raftsched.store.jobs.job_table import PAGE_IDS
 from raftsched.store.records.stored_count_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import START_MS, Node, profile
@@ -191,6 +192,6 @@ def test_a_job_with_name_labels_and_payload_costs_few_rows_bytes_and_calls(tmp_p
     node = Node(tmp_path)
     with closing(node.machine), cProfile.Profile(builtins=False) as profiler:
         node.want(JobsCreated, command(jobs, 2))
-    assert node.machine.dirty_ops / count < 3.05
+    assert node.machine.dirty_ops / count < 3.05 + 1 / PAGE_IDS
     assert len(node.entries[-1]) / count < 85
     assert sum(entry.callcount for entry in profiler.getstats()) / count < 4

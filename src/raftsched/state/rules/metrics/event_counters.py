@@ -29,13 +29,13 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """
     fresh = taken.where(taken["token"] == 0)
     columns = context.catalog.columns(fresh["profile"])
-    for traits, due_ms, count in _tally(columns, _due_ms(context, fresh, columns)):
+    for traits, due_ms, count in _tally(columns, _due_ms(fresh, columns)):
         queue, wait_ms = traits.source.queue, max(0, context.now_ms - due_ms)
         context.job_metrics.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
         context.job_metrics.timings.waits.observe(queue, context.now_ms, wait_ms, count)
 
 
-def _due_ms(context: ApplyContext, fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
+def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     """Returns the time at which each execution was due.
 
     An execution that its job's schedule did not fire, such as a trigger, a replay or a run of a dependent job, counts
