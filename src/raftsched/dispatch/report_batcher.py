@@ -17,7 +17,7 @@ from raftsched.state.results import Acknowledged, Rejected, Result
 from raftsched.store.id_columns import unpack_ids
 
 # A report waits at most this long, because the one in flight may have been lost in a change of leader.
-LONGEST_WAIT_S = 0.1
+LONGEST_WAIT_S = 0.25
 MAX_MERGED_BYTES = 1 << 20
 
 OnResult = Callable[[Result], None]

@@ -12,6 +12,10 @@ from dataclasses import dataclass
 
 # The worker prefetches about as many executions as its handlers finish in this time.
 _WINDOW_S = 0.5
+# When a worker runs out of work after at least this many executions in a row, that window stands still until the next
+# lease arrives, but at most for `_MAX_PAUSE_S`.
+_MIN_BURST = 16
+_MAX_PAUSE_S = 1.5
 # A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
 # Such a worker saves up its free credit, and sends it in large *bulk grants*.
 _HIGH_THROUGHPUT_PER_SLOT = 4
@@ -30,24 +34,51 @@ class CreditPolicy:
     The target is `concurrency`, plus one for each execution that finished in the last half second, up to twice
     `concurrency`. If even more executions than that finished, the target is their number. With a concurrency of 10 it
     is 10 if nothing finished, 14 if 4 finished, 20 if 10 to 20 finished, and 500 if 500 finished. It never exceeds
-    `limit`, unless `concurrency` does. Only the event loop uses this class.
+    `limit`, unless `concurrency` does.
+
+    The wait for the next lease after a burst is not part of the half second. Otherwise a busy cluster would look like
+    slow handlers: the target would fall, and the smaller leases would make the cluster busier still.
+
+    Only the event loop uses this class.
     """
 
     def __init__(self, *, concurrency: int, limit: int, clock: Callable[[], float] = time.monotonic) -> None:
         self._concurrency = concurrency
         self._limit = max(limit, concurrency)
         self._clock = clock
-        # (monotonic time, total of finished executions at that time), oldest first. Invariant: the deque is never
+        # (time without pauses, total of finished executions at that time), oldest first. Invariant: the deque is never
         # empty, and after `target` at most its first sample is older than the window.
         self._samples: deque[tuple[float, int]] = deque([(clock(), 0)])
+        # The length of all finished pauses, and when the current one began (None: there is none).
+        self._paused_s = 0.0
+        self._pause_began_s: float | None = None
+        # The total of finished executions when the worker last had no work.
+        self._completed_when_idle = 0
+
+    def idle(self, completed: int) -> None:
+        """Records that no execution is waiting or running. It may be called repeatedly."""
+        if completed - self._completed_when_idle >= _MIN_BURST:
+            self._pause_began_s = self._clock()
+        self._completed_when_idle = completed
+
+    def leased(self) -> None:
+        """Records that a lease has arrived."""
+        self._paused_s += self._current_pause_s()
+        self._pause_began_s = None
+
+    def _current_pause_s(self) -> float:
+        return 0.0 if self._pause_began_s is None else min(self._clock() - self._pause_began_s, _MAX_PAUSE_S)
+
+    def _now_s(self) -> float:
+        return self._clock() - self._paused_s - self._current_pause_s()
 
     def reset(self, completed: int) -> None:
         """Forgets the recent throughput, so that the target grows again from `concurrency`."""
-        self._samples = deque([(self._clock(), completed)])
+        self._samples = deque([(self._now_s(), completed)])
 
     def target(self, completed: int) -> int:
         """Returns the current target. `completed` is the number of executions finished since the worker started."""
-        now_s = self._clock()
+        now_s = self._now_s()
         samples = self._samples
         # One sample per 10 ms is precise enough, and bounds the size of the deque.
         if now_s - samples[-1][0] >= 0.01:

@@ -266,6 +266,7 @@ class Link:
             if self._draining:
                 session.release(message.lease_batch.token, message.lease_batch.execution_ids)
             else:
+                self._policy.leased()
                 session.take(message.lease_batch)
                 self._stalls.update()
                 self._waits.start()
@@ -389,6 +390,8 @@ class Link:
                 self._credit_timer = asyncio.get_running_loop().call_later(_CREDIT_WAIT_S, self._grant_rest)
 
     def _target(self) -> int:
+        if not self.pool.unfinished:
+            self._policy.idle(self.pool.finished)
         target = self._policy.target(self.pool.finished)
         return target if self._stalls.may_prefetch else self._slots
 

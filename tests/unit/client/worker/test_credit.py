@@ -1,5 +1,6 @@
 """A worker grants as much credit as its handlers can start soon, distributed evenly over the nodes."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -71,3 +72,25 @@ def test_every_stream_without_credit_gets_a_bulk_grant_even_while_all_slots_are_
         for target in range(400, 5_000, 7):
             least = max(1, bulk_grant_size(target, slots=100, streams=streams))
             assert len(distribute(target - 100, [StreamCredit() for _ in range(streams)], least=least)) == streams
+
+
+@pytest.mark.parametrize(
+    ("available", "each_s", "wait_s", "expected"),
+    [(10_000, 0.00002, 1.0, 4096), (10_000, 0.002, 1.0, 250), (10_000, 0.00002, 3.0, 100), (1, 0.02, 1.0, 100)],
+    ids=["slow cluster", "slow handlers", "rare bursts", "lone jobs"],
+)
+def test_the_target_follows_the_handlers_speed_and_not_the_clusters(
+    available: int, each_s: float, wait_s: float, expected: int
+) -> None:
+    now_s, completed = 0.0, 0
+    policy = CreditPolicy(concurrency=100, limit=4096, clock=lambda: now_s)
+    for _ in range(10):
+        policy.leased()
+        for _ in range(min(available, policy.target(completed))):
+            now_s, completed = now_s + each_s, completed + 1
+            policy.target(completed)
+        for _ in range(10):
+            policy.idle(completed)
+            now_s += wait_s / 10
+            policy.target(completed)
+    assert policy.target(completed) == pytest.approx(expected, rel=0.03)
