@@ -188,6 +188,17 @@ def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_gr
     assert importers == {"context", "commands.table", "commands.set_level"}
 
 
+def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
+    """The table `jobs` has only a part of each row. The other three files use only its keys, or run before level 4."""
+    users = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if "tables.jobs" in path.read_text()}
+    assert users == {
+        "store/jobs/job_table.py",
+        "state/commands/sweep.py",
+        "state/rules/metrics/stored_counts.py",
+        "state/earlier/fire.py",
+    }
+
+
 def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]) -> None:
     sdk = {module for module in import_graph if module.startswith("raftsched.client.")}
     worker = {module for module in sdk if module.split(".")[2] == "worker"}

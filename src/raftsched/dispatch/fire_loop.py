@@ -17,7 +17,7 @@ from raftsched.state.results import Fired, Result
 # The most rows for one Fire: enough to batch well, and few enough that the entry applies in about 10 ms.
 FIRE_LIMIT = 2_000
 # The limit after a Fire that needed few writes for each job (`Fired.is_light`). This many such jobs take no longer to
-# apply, and their executions get longer runs of consecutive ids, which are cheaper to store.
+# apply, and more of them share the fixed cost of an entry and of each array operation.
 LIGHT_FIRE_LIMIT = 5_000
 # Firing pauses once every worker group has this many executions to lease. More would not keep the workers any busier,
 # and would only enlarge LMDB's working set.

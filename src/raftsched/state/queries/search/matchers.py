@@ -65,7 +65,8 @@ class _Matcher:
     def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
         """Whether the job's name and labels, which are at the end of its row, match the filter."""
         for packed in self._packed_labels:
-            if packed not in job_row:
+            # For bytes, `find` is faster than `in`.
+            if job_row.find(packed) < 0:
                 return False
         is_misnamed = self._name_part and self._name_part not in _folded(rows.job_name(job_row))
         if is_misnamed and not (self._step_part and self._step_matches(keys.unpack_id(job_key))):
@@ -93,6 +94,9 @@ class JobMatcher(_Matcher):
 
     def matches(self, job_key: bytes, job_row: bytes) -> bool:
         self.cost += 1
+        if self._names and self._profiles.get(job_row[rows.JOB_PROFILE]) is False:
+            # Most rows of a long scan end here, which saves a call for each.
+            return False
         return (
             (not self._needs_tail or self._tail_matches(job_key, job_row))
             and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
