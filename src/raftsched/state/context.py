@@ -18,6 +18,7 @@ from raftsched.state.earlier.executions import ExecutionsOfLevel1, ExecutionsOfL
 from raftsched.state.earlier.feed import FeedOfLevel1, FeedOfLevel2, FeedOfLevel3
 from raftsched.state.earlier.interning import WholeProfileInterner
 from raftsched.state.earlier.names import NameWriterOfLevel1
+from raftsched.state.earlier.scheduler.migration import MigratingReadyQueue
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
 from raftsched.state.memory.catalog import Catalog
@@ -29,13 +30,16 @@ from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
+from raftsched.state.scheduler.blocks import ReadyBlocks
+from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.state.scheduler.suspects import Suspects
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
+from raftsched.store.arrays import Ints
 from raftsched.store.environment import Store, level_of
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
@@ -80,10 +84,13 @@ class ApplyContext:
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)
         self.queues: Queues = Queues(self.writer, self.catalog, self.worker_groups, self.limits, self)
+        self._ready_blocks, self._cursors = ReadyBlocks(self.writer, self.queues), Cursors(self.writer)
         # The ready queue: PENDING executions that wait for a lease.
-        self.ready = ReadyLanes(self.writer, self.catalog, self.queues)
+        self.ready = self._new_ready(0)
         # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
-        self.suspects = Suspects(self.writer, self.catalog, self.queues, self.sessions, self.executions)
+        self.suspects = Suspects(self.writer, self._new_ready, self.queues, self.sessions, self.executions)
+        for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
+            self.ready_for(suspicion).restore(records, blocks)
         # The precomputed ticks of each cron schedule.
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = DependencyQueue(self.writer)
@@ -144,8 +151,22 @@ class ApplyContext:
     def flush(self) -> None:
         """Writes, as batches, the changes that rules have staged one at a time. Machine calls it after each command."""
         self.executions.flush()
+        for ready in self.ready_queues():
+            ready.flush()
+        self._ready_blocks.flush(self.executions.statuses)
 
-    def ready_for(self, suspicion: int) -> ReadyLanes:
+    def _new_ready(self, suspicion: int) -> MigratingReadyQueue:
+        shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors
+        return MigratingReadyQueue(*shared, suspicion, read=self._read_executions)
+
+    def _read_executions(self, ids: Ints) -> ExecutionBatch:
+        return self.executions.read(ids)
+
+    def ready_queues(self) -> Sequence[MigratingReadyQueue]:
+        """Returns the main ready queue, and then those of the suspects in order of suspicion."""
+        return (self.ready, *self.suspects.all_ready()) if self.suspects else (self.ready,)
+
+    def ready_for(self, suspicion: int) -> MigratingReadyQueue:
         """Returns the ready queue for executions with this suspicion.
 
         An execution's suspicion grows each time that its worker crashes; see model/suspicion.py. Suspects have separate

@@ -316,11 +316,20 @@ class Machine:
 
         `queue` is the queue's packed id. Examines at most `most` such lanes, counted over all queues. Thread-safe.
         """
-        return self._context.ready.mixed_heads(queue, most)
+        return self._context.ready.earlier.mixed_heads(queue, most)
 
-    def ready_lanes(self, queue: str) -> Mapping[str, Collection[bytes]]:
-        """Returns a queue's non-empty lanes by handler name. Other threads must copy a set before they iterate it."""
-        return self._context.ready.lanes_by_handler(queue)
+    def lane_heads(self, queue: str, suspicion: int, most: int) -> list[tuple[int, bytes]]:
+        """Returns (oldest execution id, lane) for up to `most` lanes of level 4, by priority. Thread-safe."""
+        ready_queues = self._context.ready, *self._context.suspects.ready_queues()
+        return [head for ready in ready_queues if ready.suspicion == suspicion for head in ready.heads(queue, most)]
+
+    def ready_handlers(self, queue: str) -> Collection[str]:
+        """Returns the handlers that have ready executions in a queue. Thread-safe."""
+        return self._context.ready.handlers(queue)
+
+    def ready_by_namespace(self, queue: str, handler: str) -> Mapping[tuple[int, int], int]:
+        """Counts a handler's ready executions by a name that `read_namespace` accepts. Thread-safe."""
+        return self._context.ready.by_namespace(queue, handler)
 
     def lane_counts(self, queues: Collection[str]) -> Iterator[tuple[bytes, int]]:
         """Returns a snapshot of the queues' ready executions, suspects included, as (lane, count). Thread-safe."""

@@ -129,6 +129,8 @@ class Tables:
     execution_pointers: lmdb._Database
     pointer_log: lmdb._Database
     job_heads: lmdb._Database
+    ready_blocks: lmdb._Database
+    ready_cursors: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

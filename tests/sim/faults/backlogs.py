@@ -6,7 +6,8 @@ from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop, lease_loop, sweep_loop
 from raftsched.state.earlier import fire_order
-from raftsched.state.scheduler import lanes, mixed_lanes, ready
+from raftsched.state.earlier.scheduler import mixed_lanes, ready
+from raftsched.state.scheduler import lanes
 
 # The tenant whose jobs come in bursts, under a concurrency limit of one.
 TENANT = "c"

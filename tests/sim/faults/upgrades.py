@@ -14,8 +14,9 @@ from zipfile import ZipFile
 from raftsched.model.levels import Release
 from raftsched.raft.membership import Membership
 from raftsched.state.earlier import fire_order
+from raftsched.state.earlier.scheduler import mixed_lanes, ready
 from raftsched.state.machine import Machine
-from raftsched.state.scheduler import lanes, mixed_lanes, ready
+from raftsched.state.scheduler import lanes
 from tests.released.golden import Log
 from tests.released.releases import PREVIOUS, Released
 from tests.sim.checks.witness import Witness

@@ -15,8 +15,8 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired
-from raftsched.state.scheduler.lane_trees import Tree
 from raftsched.state.scheduler.limits import Limits
+from raftsched.state.scheduler.ring import Ring
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
@@ -199,7 +199,7 @@ def test_a_limit_costs_the_same_however_many_lanes_wait_for_it(
 
         return call
 
-    for kind, name in ((Limits, "capacity"), (Tree, "link"), (Tree, "unlink")):
+    for kind, name in ((Limits, "capacity"), (Ring, "add"), (Ring, "remove"), (Ring, "after")):
         monkeypatch.setattr(kind, name, counted(getattr(kind, name)))
     token, executions = leased[0]
     for execution in executions:

@@ -6,13 +6,19 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.earlier.scheduler import lane_trees, mixed_lanes
+from raftsched.state.earlier.scheduler.lanes import Lanes
 from raftsched.state.results import Fired
-from raftsched.state.scheduler import lane_trees, mixed_lanes
-from raftsched.state.scheduler.lanes import Lanes
 from raftsched.store import id_columns, keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
 from tests.unit.state.support.mixed import mixed_command
+
+
+@pytest.fixture
+def node_level() -> int:
+    return levels.LEVEL_3
 
 
 def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
@@ -50,12 +56,12 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
 def test_fast_paths_and_the_order_of_ids_do_not_change_what_is_leased(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    quick = Node(tmp_path / "quick")
+    quick = Node(tmp_path / "quick", level=levels.LEVEL_3)
     blocks = play(quick, seed)
     monkeypatch.setattr(Lanes, "may_be_limited", lambda *_arguments: True)
     monkeypatch.setattr(Lanes, "has_throttled", True)
     monkeypatch.setattr(lane_trees, "_LONG", 0)
-    plain = Node(tmp_path / "plain")
+    plain = Node(tmp_path / "plain", level=levels.LEVEL_3)
     assert play(plain, seed, restarts=True) == blocks
     assert plain.machine.digest == quick.machine.digest
     assert play(Node(tmp_path / "old", level=1), seed) == blocks
@@ -76,9 +82,9 @@ def test_a_lease_of_any_size_takes_consecutive_ids_however_uneven_the_tenants_ar
 def test_executions_beyond_the_limit_on_mixed_ranges_keep_their_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, most: int
 ) -> None:
-    blocks = play(Node(tmp_path / "mixed"), 0)
+    blocks = play(Node(tmp_path / "mixed", level=levels.LEVEL_3), 0)
     monkeypatch.setattr(mixed_lanes, "MOST_MIXED", most)
-    assert play(Node(tmp_path / "bounded"), 0) == blocks
+    assert play(Node(tmp_path / "bounded", level=levels.LEVEL_3), 0) == blocks
 
 
 def test_a_mixed_range_is_removed_with_its_last_execution(node: Node) -> None:

@@ -6,8 +6,8 @@ waits behind work of higher priority, or for a free worker.
 
 A *lane* is the FIFO subqueue of ready executions with the same queue, priority, tenant, handler and concurrency key.
 Once a worker that is restricted to one namespace has connected, lanes are split by namespace too. A *profile* is the
-stored set of settings that similar jobs share. A *mixed range* stores together the executions of many lanes that fired
-at once.
+stored set of settings that similar jobs share. Levels 1 to 3 store ready executions in ranges, and a *mixed range* has
+those of many lanes that fired at once.
 """
 
 from collections.abc import Iterator
@@ -24,10 +24,10 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.earlier.ready_rows import mixed_ranges
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.queues import lane_keys
-from raftsched.store.queues.ready_rows import mixed_ranges
 from raftsched.v1.explain_pb2 import Explanation
 
 # Limits on how much one search reads.
@@ -116,7 +116,9 @@ def lane_heads(ctx: ExplainContext, queue: int, suspected: int = 0) -> Iterator[
     isolated. `suspected` selects one of those degrees, or is 0 for ordinary executions.
     """
     prefix = keys.pack_small_id(queue)
+    name = ctx.view.get(ctx.view.tables.interned, keys.interned_text(keys.QUEUE, queue)) or b""
     found = [
+        *ctx.machine.lane_heads(name.decode(), suspected, _MAX_LANES),
         *_first_in_ranges(ctx.view, prefix, suspected),
         *(() if suspected else _in_mixed_ranges(ctx.view, prefix)),
     ]

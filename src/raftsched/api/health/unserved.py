@@ -1,12 +1,13 @@
 """Finds the health problems about ready work that no worker can lease.
 
 Either the queue has no worker at all, or none of its workers has the job's handler or may use its namespace. The search
-goes by lane (the subqueue of ready executions with the same handler and other settings) and by worker group (the
-workers of a queue that have the same handlers).
+goes by handler, namespace and worker group (the workers of a queue that have the same handlers).
 """
 
 import shlex
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from raftsched.api.explain.context import command_with_name
@@ -17,11 +18,10 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import read_namespace
 from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.store.environment import View
-from raftsched.store.queues import lane_keys
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-# The budget of one search. Each queue and lane costs one unit, and so does each comparison of a handler with a worker
-# group.
+# The budget of one search. Each queue and namespace costs one unit, and so does each comparison of a handler with a
+# worker group.
 MAX_WORK = 200_000
 
 
@@ -35,34 +35,31 @@ class _Missing(NamedTuple):
 
 
 class _Search:
-    """Collects the lanes that no worker can lease from, grouped by what is missing."""
+    """Counts the ready executions that no worker can lease, by what is missing."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, machine: Machine) -> None:
         self.work = 0
-        self.lanes: dict[_Missing, list[bytes]] = {}
+        self.counts: Counter[_Missing] = Counter()
         self._view = view
+        self._machine = machine
 
-    def check_handler(
-        self, queue: str, handler: str, lanes: Collection[bytes], worker_groups: Sequence[HandlerSet]
-    ) -> None:
+    def check_handler(self, queue: str, handler: str, worker_groups: Sequence[HandlerSet]) -> None:
         for group in worker_groups:
             self.work += 1
             if handler in group and not group.namespace:
                 return
-        for namespace, own in self._by_namespace(list(lanes), worker_groups):
+        for namespace, count in self._by_namespace(queue, handler, worker_groups):
             self.work += len(worker_groups)
             if lack := unserved_reason(worker_groups, handler, namespace):
                 missing = _Missing(lack, queue, handler if lack is UnservedReason.HANDLER else "", namespace)
-                self.lanes.setdefault(missing, []).extend(own)
+                self.counts[missing] += count
 
-    def _by_namespace(self, lanes: list[bytes], worker_groups: Sequence[HandlerSet]) -> list[tuple[str, list[bytes]]]:
+    def _by_namespace(self, queue: str, handler: str, worker_groups: Sequence[HandlerSet]) -> list[tuple[str, int]]:
+        counts = self._machine.ready_by_namespace(queue, handler)
         if not any(group.namespace for group in worker_groups):
-            return [("", lanes)]
-        by_name: dict[tuple[int, int], list[bytes]] = {}
-        for lane in lanes[:MAX_WORK]:
-            by_name.setdefault(lane_keys.namespace_name(lane), []).append(lane)
-        self.work += len(lanes)
-        return sorted((read_namespace(self._view, name), own) for name, own in by_name.items())
+            return [("", sum(counts.values()))]
+        self.work += len(counts)
+        return sorted((read_namespace(self._view, name), count) for name, count in islice(counts.items(), MAX_WORK))
 
 
 def unserved_problems(
@@ -73,7 +70,7 @@ def unserved_problems(
     Paused queues are not reported.
     """
     queues: list[str] = []
-    search = _Search(view)
+    search = _Search(view, machine)
     for queue in figures.longest_waiting():
         search.work += 1
         if search.work > MAX_WORK:
@@ -83,9 +80,9 @@ def unserved_problems(
         if not (worker_groups := machine.worker_groups_of(queue)):
             queues.append(queue)
             continue
-        for handler, lanes in sorted(machine.ready_lanes(queue).items()):
+        for handler in sorted(machine.ready_handlers(queue)):
             if search.work <= MAX_WORK:
-                search.check_handler(queue, handler, lanes, worker_groups)
+                search.check_handler(queue, handler, worker_groups)
 
     def no_worker(queue: str) -> HealthProblem:
         stats = figures.stats(queue)
@@ -98,7 +95,7 @@ def unserved_problems(
         )
 
     def unserved(one: _Missing) -> HealthProblem:
-        runs = counted(sum(map(machine.ready_in, search.lanes[one])), "run")
+        runs = counted(search.counts[one], "run")
         # If the queue also has due jobs that have not fired yet, the summary says "at least". Such jobs are not counted
         # by handler or namespace, so more runs may lack a worker than the ready ones counted here.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
@@ -111,7 +108,8 @@ def unserved_problems(
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
     namespaces, handlers = (
-        [one for one in search.lanes if one.lack is lack] for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER)
+        [one for one in search.counts if one.lack is lack]
+        for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER)
     )
     return [
         *first_few(queues, no_worker, "queues without a worker", "queue list --busy"),

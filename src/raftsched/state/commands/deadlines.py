@@ -15,7 +15,14 @@ from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules.executions import batch_failures, failures, indexing, lease_blocks, namespace_lanes
+from raftsched.state.rules.executions import (
+    batch_failures,
+    failures,
+    indexing,
+    lease_blocks,
+    namespace_lanes,
+    readiness,
+)
 from raftsched.state.rules.firing import backfill_steps
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
@@ -61,6 +68,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
         or indexing.is_in_progress(context)
         or restamp.is_in_progress(context)
         or context.catalog.moves_lanes
+        or readiness.is_migrating(context)
         or not context.graph.is_empty
     ):
         times.append(context.now_ms)
@@ -103,6 +111,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     stored_counts.count_some(context, min(command.limit, BACKGROUND_ROWS))
     indexing.index_some(context, min(command.limit, BACKGROUND_ROWS))
     namespace_lanes.move_some(context, min(command.limit, BACKGROUND_ROWS))
+    readiness.migrate_some(context, command.limit)
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()
 

@@ -24,7 +24,8 @@ from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.cancellation import end_as_cancelled
-from raftsched.state.scheduler.ready import ReadyLanes
+from raftsched.state.scheduler.ready import ReadyQueue
+from raftsched.state.scheduler.selection import Selection
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
@@ -49,8 +50,11 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
         # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of
         # leased. If none is left, the loop takes more. A concurrency limit may admit only one at a time, so each ended
         # execution would otherwise cost a whole command.
-        while not budget.is_spent and (found := _take(context, command, ready, queues, min(command.limit, max_size))):
-            if taken := _startable(context, found):
+        while not budget.is_spent and (chosen := _take(context, command, ready, queues, min(command.limit, max_size))):
+            selection, found = chosen
+            if len(taken := _startable(context, found)) < len(found):
+                ready.limits_eased(list(selection.allowance.spent))
+            if taken:
                 context.executions.write(_leased(context, command.session, taken))
                 return grant(context, command.session, taken)
     return nothing(context, command.session)
@@ -77,7 +81,7 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
-def sources(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
+def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]:
     """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size.
 
     There are none while the session has leased a suspect that must run alone on its worker.
@@ -113,22 +117,21 @@ def _startable(context: ApplyContext, taken: ExecutionBatch) -> ExecutionBatch:
 
 
 def _take(
-    context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
-) -> ExecutionBatch:
+    context: ApplyContext, command: command_pb2.Lease, ready: ReadyQueue, queues: Sequence[int], limit: int
+) -> tuple[Selection, ExecutionBatch] | None:
     """Takes up to `limit` executions from the ready queue, or fewer if their payloads are too large."""
     handlers, payload_bytes_limit = context.worker_groups.handlers_of(command.session), command.payload_bytes_limit
-    selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
-    found = _fetch(context, selection.ids())
-    if count_fitting(context, found, payload_bytes_limit) < len(found):
-        # Not all executions fit, so their payloads are summed again in round-robin order of the tenants. Filling the
-        # block in order of age would make the tenant with the newest executions wait until all others had none left.
-        fitting = count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit)
-        # The selection is repeated with the smaller size, so that every tenant gets its fair part of the block.
-        selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
-        selection.cut(count_fitting(context, _fetch(context, selection.ids_by_lane()), payload_bytes_limit))
+    while (selection := ready.select(queues, limit, handlers)).parts:
         found = _fetch(context, selection.ids())
-    ready.take(selection)
-    return found
+        if count_fitting(context, found, payload_bytes_limit) == len(found):
+            ready.take(selection)
+            return selection, found
+        # The selection is repeated with a smaller size, so that every priority and tenant gets its fair part of the
+        # block. Cutting it off would make the tenant with the newest executions wait until all others had none left.
+        by_turn = _fetch(context, selection.ids_by_turn())
+        limit = count_fitting(context, by_turn, payload_bytes_limit)
+        ready.put_back(selection, by_turn["profile"])
+    return None
 
 
 def _fetch(context: ApplyContext, selected: Sequence[int] | Ints) -> ExecutionBatch:

@@ -7,7 +7,7 @@ from raftsched.state.commands import pause_migration, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
-from raftsched.state.rules.executions import indexing
+from raftsched.state.rules.executions import indexing, readiness
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
@@ -34,6 +34,8 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     elif command.level == levels.LEVEL_3:
         retirements.begin_level(context)
         pause_migration.begin_level(context)
+    elif command.level == levels.LEVEL_4:
+        readiness.migrate_some(context)
     return Done()
 
 

@@ -128,7 +128,7 @@ def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
             lane = context.catalog.profile(keys.pack_small_id(profile)).lane
             lanes.setdefault(lane, []).append(number)
     if segments:
-        context.ready_for(segments[0].suspicion).add(lanes)
+        context.ready_for(segments[0].suspicion).earlier.add(lanes)
 
 
 def _store_results(

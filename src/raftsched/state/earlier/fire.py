@@ -383,7 +383,7 @@ def _write(context: ApplyContext, batch: Batch) -> None:
     if batch.executions:
         context.executions.earlier.put_groups(batch.executions, are_new=True)
         context.state.executions = batch.next_execution - 1
-        context.ready.add_new(batch.executions[0].ids[0], batch.lanes)
+        context.ready.earlier.add_new(batch.executions[0].ids[0], batch.lanes)
     if batch.job_keys:
         job_table.put_heads(writer, batch.job_keys, batch.job_values)
         track_new_executions(context, batch)

@@ -7,10 +7,10 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.lease import Check, asked_queues, checks_for, count_fitting, grant, nothing, sources
 from raftsched.state.context import ApplyContext
+from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.results import Leased
 from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.row_budget import Budget
-from raftsched.state.scheduler.ready import ReadyLanes
 from raftsched.store import id_columns
 from raftsched.store.earlier import groups
 from raftsched.store.earlier.groups import Group
@@ -32,7 +32,9 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     taken: list[Group] = []
     for ready, max_size in sources(context, command.session):
         while not taken and not budget.is_spent:
-            found = _take(context, command, ready, asked, min(command.limit, max_size))
+            found = _take(
+                context, command, context.ready_for(ready.suspicion).earlier, asked, min(command.limit, max_size)
+            )
             if not found:
                 break
             # A taken execution that may no longer start, for example because its job was cancelled, is ended instead of

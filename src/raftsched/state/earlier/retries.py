@@ -27,4 +27,4 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None
             continue
         for execution, profile in zip(one.ids, profiles, strict=True):
             lanes.setdefault(profile.lane, []).append(execution)
-    context.ready.add(lanes)
+    context.ready.earlier.add(lanes)

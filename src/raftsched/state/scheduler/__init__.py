@@ -9,11 +9,8 @@ The ready executions form a tree of four tiers:
     queue -> priority -> tenant queue -> lane -> executions, oldest first
 
 A *tenant queue* holds the executions of one tenant at one priority of a queue. A *lane* is the FIFO subqueue within it
-for one handler and concurrency key, so the same limits apply to all executions of a lane. Once a worker that is
-restricted to one namespace has connected, each namespace also gets separate lanes.
-
-A lane's key begins with the keys of its ancestors (store/queues/lane_keys.py); the code calls the key of any node of
-the tree a *prefix*.
+for one handler and concurrency key, so the same limits apply to all executions of a lane. Each namespace has
+separate lanes.
 
 A lease of n executions is allocated from the top down (`round_robin.py`):
 
@@ -23,7 +20,7 @@ A lease of n executions is allocated from the top down (`round_robin.py`):
 3. Within a priority, tenants are served by weighted round-robin. A tenant's *quantum*, the number of executions that it
    gets in one round, is its weight: 1 by default.
 4. Within a tenant queue, lanes are served round-robin, with a quantum of one execution.
-5. Each lane gives up its oldest executions (`selection.py`).
+5. Each lane gives up its oldest executions (`lanes.py`).
 
 Each round-robin has a stored *cursor*, so the next lease continues where this one stopped. Concurrency and rate limits
 (`limits.py`) cap what a queue, tenant, handler or concurrency key may get, and the remainder goes to the others.
@@ -36,16 +33,17 @@ Example: a worker asks for 20 executions of a queue in which every lane has a ba
     priority 1   tenant A             lane `digest`                         gets 2
 
 Priority 1 gets a tenth of the lease. A and B split the other 18 by their weights, 12 to 6. A's lanes would get 6 each,
-but the limit stops `bounce` at 4, so `send` gets 8. The next lease finds the limit exhausted and *throttles* `bounce`:
-leases skip that lane at no cost until one of its executions ends (`lanes.py`, `lane_trees.py`).
+but the limit stops `bounce` at 4, so `send` gets 8. The lease also *throttles* `bounce`: later leases skip it at no
+cost until one of its executions ends (`throttles.py`).
 
 The other parts:
 
-* `ready.py` is the entry point, and stores the ready queue. `mixed_lanes.py` stores executions of many lanes in one
-  row.
-* A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). A group that
-  cannot run everything in its queue sees only its own lanes (`worker_group_lanes.py`), and has its own cursors
-  (`worker_group_cursors.py`).
+* `ready.py` is the entry point. `tenant_queues.py` holds the lanes of one priority in memory, and `blocks.py` and
+  `cursors.py` store what a restart needs.
+* A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). Its leases
+  skip the lanes that it cannot run.
 * Executions that may have crashed their workers wait in separate ready queues (`suspects.py`).
 * `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
+
+Levels 1 to 3 use state/earlier/scheduler/ for the ready queue and the round-robin.
 """

@@ -7,12 +7,13 @@ stored leases. A rate limit is a token bucket that fills by the replicated clock
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 
-from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog, Profile
-from raftsched.store import keys, rows
+from raftsched.state.memory.profile_columns import ProfileColumns
+from raftsched.store import arrays, keys, rows
 from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
@@ -26,6 +27,8 @@ _TENANT = limit_pb2.LIMIT_SCOPE_TENANT << 32
 _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
 # The scope of concurrency keys. They have no limit rows: each job states the limit together with its key.
 _KEY = 15 << 32
+# More than any lease asks for.
+_UNLIMITED = 1 << 29
 
 
 def queue_slot(queue: int) -> int:
@@ -82,6 +85,9 @@ class Limits:
         self._limits: dict[int, tuple[bytes, limit_rows.LimitRow]] = {}
         # By slot: the number of LEASED and RUNNING executions. Holds no zeros.
         self._leased: dict[int, int] = {}
+        self.slots: Container[int] = self._limits
+        # By id: the weight of each tenant that has a row.
+        self.weights: dict[int, int] = {}
         # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
         self.tenants: set[bytes] = set()
         self.handlers: set[bytes] = set()
@@ -94,10 +100,11 @@ class Limits:
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
 
-    def _blocks(self) -> Iterator[Mapping[int, int]]:
-        """Yields the executions of each stored lease, counted by profile id."""
+    def _blocks(self) -> Iterator[ProfileColumns]:
+        """Yields the profiles of the executions of each stored lease."""
         for _, value in self._writer.cursor(self._writer.tables.leases):
-            yield rows.LeaseRow.unpack(value).profiles
+            counts = rows.LeaseRow.unpack(value).profiles
+            yield self._catalog.columns(arrays.ints(list(counts)).repeat(list(counts.values())))
 
     def __len__(self) -> int:
         return len(self._limits)
@@ -116,6 +123,8 @@ class Limits:
 
     def _keep(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
         self._limits[slot] = (key, row)
+        if _is_of_tenant(slot):
+            self.weights[row.id] = row.weight
         self._names_of(slot).add(keys.pack_small_id(row.id))
 
     def _names_of(self, slot: int) -> set[bytes]:
@@ -123,6 +132,8 @@ class Limits:
 
     def delete(self, slot: int) -> None:
         key, row = self._limits.pop(slot)
+        if _is_of_tenant(slot):
+            del self.weights[row.id]
         self._names_of(slot).discard(keys.pack_small_id(row.id))
         self._writer.delete(self._table, key)
 
@@ -136,8 +147,7 @@ class Limits:
         return [(key, self.leased(slot), row.concurrency) for slot, (key, row) in limits if row.concurrency]
 
     def weight(self, tenant: int) -> int:
-        row = self.find(_TENANT | tenant)
-        return row.weight if row is not None else 1
+        return self.weights.get(tenant, 1)
 
     def capacity(self, slot: int, now_ms: int) -> int | None:
         """Returns how many more executions the slot's limit admits now, or None if the slot is unlimited."""
@@ -155,32 +165,33 @@ class Limits:
         """Returns how many more executions a concurrency key admits, for jobs that state this limit."""
         return max(0, concurrency_limit - self._leased.get(_KEY | concurrency_key, 0))
 
-    def refill_ms(self, slot: int, now_ms: int) -> int | None:
-        """Returns the time at which a rate limit admits its next execution.
+    def refill_ms(self, slot: int, now_ms: int, spent: int = 0) -> int | None:
+        """Returns the time at which a rate limit admits its next execution, once `spent` more have been leased.
 
         Returns None if the slot has no rate limit, or if its concurrency limit is exhausted too.
         """
         row = self.find(slot)
-        if row is None or not row.rate or (row.concurrency and row.concurrency <= self._leased.get(slot, 0)):
+        if row is None or not row.rate or 0 < row.concurrency <= self._leased.get(slot, 0) + spent:
             return None
-        missing = EXECUTION - content_at(row, now_ms)
+        missing = (spent + 1) * EXECUTION - content_at(row, now_ms)
         return now_ms + max(0, -(-missing // row.rate))
 
-    def acquire(self, profiles: Mapping[int, int], now_ms: int) -> None:
-        """Counts newly leased executions, given as counts by profile id, and charges them to the rate limits."""
+    def acquire(self, profiles: ProfileColumns, now_ms: int) -> None:
+        """Counts newly leased executions, and charges them to the rate limits."""
         self._count(slots := self._by_slot(profiles), 1)
-        rated = {slot for slot in slots if (row := self.find(slot)) is not None and row.rate} if self._limits else ()
-        if not rated:
-            return
-        for profile, count in zip(self._catalog.by_id(profiles), profiles.values(), strict=True):
-            for slot in slots_of(profile):
-                if slot in rated:
-                    key, row = self._limits[slot]
-                    content = content_at(row, now_ms) - count * EXECUTION
-                    self.put(slot, key, replace(row, content=content, at_ms=now_ms))
+        for slot in self._rated(slots):
+            self._change_bucket(slot, -slots[slot], now_ms)
 
-    def release(self, profiles: Mapping[int, int]) -> list[int]:
-        """Counts the end of leases, given as counts by profile id. Returns the slots whose concurrency capacity grew.
+    def acquire_by_profile(self, profiles: ProfileColumns, counts: Mapping[int, int], now_ms: int) -> None:
+        """Like `acquire`, for levels 1 to 3, which write a bucket once for each profile. `counts` is by profile id."""
+        self._count(slots := self._by_slot(profiles), 1)
+        if rated := set(self._rated(slots)):
+            for profile, count in zip(self._catalog.by_id(counts), counts.values(), strict=True):
+                for slot in filter(rated.__contains__, slots_of(profile)):
+                    self._change_bucket(slot, -count, now_ms)
+
+    def release(self, profiles: ProfileColumns) -> list[int]:
+        """Counts the end of leases. Returns the slots whose concurrency capacity grew.
 
         The caller lets leases try those slots again. A slot with only a rate limit is not returned, because the end of
         a lease does not refill its bucket: every worker would ask for a lease in vain.
@@ -189,32 +200,34 @@ class Limits:
         self._count(slots, -1)
         return [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
 
-    def refund(self, profiles: Mapping[int, int], now_ms: int) -> list[int]:
+    def refund(self, profiles: ProfileColumns, now_ms: int) -> list[int]:
         """Returns the tokens of unstarted executions to their buckets, up to the burst. Returns the buckets' slots."""
         slots = self._by_slot(profiles)
-        rated = sorted(slot for slot in slots if slot in self._limits and self._limits[slot][1].rate)
-        for slot in rated:
-            key, row = self._limits[slot]
-            content = min(row.burst * EXECUTION, content_at(row, now_ms) + slots[slot] * EXECUTION)
-            self.put(slot, key, replace(row, content=content, at_ms=now_ms))
+        for slot in (rated := self._rated(slots)):
+            self._change_bucket(slot, slots[slot], now_ms)
         return rated
 
-    def _by_slot(self, profiles: Mapping[int, int]) -> dict[int, int]:
+    def _rated(self, slots: Mapping[int, int]) -> list[int]:
+        return sorted([slot for slot in self._limits.keys() & slots.keys() if self._limits[slot][1].rate])
+
+    def _change_bucket(self, slot: int, executions: int, now_ms: int) -> None:
+        key, row = self._limits[slot]
+        content = min(row.burst * EXECUTION, content_at(row, now_ms) + executions * EXECUTION)
+        self.put(slot, key, replace(row, content=content, at_ms=now_ms))
+
+    def _by_slot(self, profiles: ProfileColumns) -> dict[int, int]:
         slots = self._by_tenant(profiles) if self._counts_tenants else {}
-        found = self._catalog.traits(profiles)
-        for traits, count in found.items():
+        for traits, count in profiles.counts.items():
             for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler):
                 slots[slot] = slots.get(slot, 0) + count
-        if any(traits.has_concurrency_key for traits in found):
-            slots |= sums(
-                [_KEY | profile.concurrency_key for profile in self._catalog.by_id(profiles)], profiles.values()
-            )
+        if any(traits.has_concurrency_key for traits in profiles.counts):
+            slots.update(Counter((profiles["concurrency_key"] | _KEY).tolist()))
             # Concurrency key 0 means that the profile has no key.
             slots.pop(_KEY, None)
         return slots
 
-    def _by_tenant(self, profiles: Mapping[int, int]) -> dict[int, int]:
-        return sums([_TENANT | profile.tenant for profile in self._catalog.by_id(profiles)], profiles.values())
+    def _by_tenant(self, profiles: ProfileColumns) -> dict[int, int]:
+        return dict(Counter((profiles["tenant"] | _TENANT).tolist()))
 
     def _count(self, slots: Mapping[int, int], sign: int) -> None:
         leased = self._leased
@@ -223,3 +236,37 @@ class Limits:
                 leased[slot] = total
             else:
                 del leased[slot]
+
+
+class Allowance:
+    """What the limits still admit while one lease is being chosen. The limits themselves do not change meanwhile."""
+
+    def __init__(self, limits: Limits, now_ms: int) -> None:
+        self._limits = limits
+        self._now_ms = now_ms
+        # The slots that have a row, and the weights of the tenants among them.
+        self.limited, self.weights = limits.slots, limits.weights
+        # By slot: how many executions the lease has taken so far, and the capacity before it.
+        self.spent: dict[int, int] = {}
+        self._capacities: dict[int, int] = {}
+
+    def left(self, slot: int) -> int:
+        """Returns how many more executions the limit of a queue, tenant or handler admits."""
+        if slot not in self._capacities:
+            capacity = self._limits.capacity(slot, self._now_ms)
+            self._capacities[slot] = _UNLIMITED if capacity is None else capacity
+        return self._capacities[slot] - self.spent.get(slot, 0)
+
+    def of_tenant(self, tenant: int) -> int:
+        return self.left(_TENANT | tenant)
+
+    def with_key(self, concurrency_key: int) -> int:
+        """Returns how many executions with this key are leased, or taken by this lease."""
+        slot = _KEY | concurrency_key
+        return self._limits.leased(slot) + self.spent.get(slot, 0)
+
+    def spend(self, slot: int, count: int) -> None:
+        self.spent[slot] = self.spent.get(slot, 0) + count
+
+    def refill_ms(self, slot: int) -> int | None:
+        return self._limits.refill_ms(slot, self._now_ms, self.spent.get(slot, 0))

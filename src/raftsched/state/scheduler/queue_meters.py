@@ -79,6 +79,9 @@ class ReadyAges:
         time, so that the caller passes 0.
         """
         self.count -= count
+        if self._counts.get(ready_ms // 1000, 0) > count:
+            self._counts[ready_ms // 1000] -= count
+            return
         while count:
             second = ready_ms // 1000 if ready_ms // 1000 in self._counts else self._heap[0]
             taken = min(count, self._counts[second])

@@ -70,7 +70,7 @@ class Queues:
     ) -> None:
         self._writer = writer
         self._catalog = catalog
-        self._clock = clock
+        self.clock = clock
         self.worker_groups = worker_groups
         self.limits = limits
         # A copy of the table `queue_pauses`. Nothing is leased from a paused queue.
@@ -118,8 +118,8 @@ class Queues:
         `now_ms` should come from the node's clock, because the replicated clock stands still while no entry is applied.
         """
         ages, since_ms = self._ages.get(name), self.ready_since_ms.get(name, 0)
-        if since_ms > self._clock.now_ms:
-            since_ms = self._clock.rewind.to_ms
+        if since_ms > self.clock.now_ms:
+            since_ms = self.clock.rewind.to_ms
         return QueueStats(
             name,
             ages.count if ages is not None else 0,
@@ -150,11 +150,11 @@ class Queues:
 
     def stamp(self) -> bytes:
         """Returns the packed time to store in a new range of ready executions. Level 1 stores none, and gets b""."""
-        return keys.pack_id(self._clock.now_ms) if self._clock.level >= levels.LEVEL_2 else b""
+        return keys.pack_id(self.clock.now_ms) if self.clock.level >= levels.LEVEL_2 else b""
 
     def became_ready(self, queue: int, count: int) -> None:
         """Counts executions that become ready now, in the ages and in the rates."""
-        self.add_ready(queue, self._clock.now_ms, count)
+        self.add_ready(queue, self.clock.now_ms, count)
         self.count(Flow.READY, queue, count)
 
     def add_ready(self, queue: int, ready_ms: int, count: int) -> None:
@@ -170,10 +170,15 @@ class Queues:
         self.total_ready += count
 
     def remove_ready(self, queue: int, ready_ms: int, count: int) -> None:
+        self.remove_ready_by_age(queue, {ready_ms: count})
+
+    def remove_ready_by_age(self, queue: int, counts: Mapping[int, int]) -> None:
+        """Counts executions that leave a queue, given as numbers by the time at which they became ready."""
         name = self._catalog.queue_name(queue)
         ages = self._ages[name]
-        ages.remove(ready_ms, count)
-        self.total_ready -= count
+        for ready_ms, count in counts.items():
+            ages.remove(ready_ms, count)
+            self.total_ready -= count
         if ages.count:
             self.ready_since_ms[name] = ages.oldest_ms
         else:
@@ -184,9 +189,9 @@ class Queues:
         name = self._catalog.queue_name(queue)
         if name not in self._rates:
             self._rates[name] = Rates()
-        self._rates[name].count(flow, count, self._clock.now_ms)
-        self.total_rates.count(flow, count, self._clock.now_ms)
-        if flow in _OUTCOMES and self._clock.level >= levels.LEVEL_3:
+        self._rates[name].count(flow, count, self.clock.now_ms)
+        self.total_rates.count(flow, count, self.clock.now_ms)
+        if flow in _OUTCOMES and self.clock.level >= levels.LEVEL_3:
             self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
     def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:

@@ -1,409 +1,304 @@
-"""The ready queue: stores the PENDING executions by lane, and is the commands' entry point to the scheduler.
-
-Executions are stored as ranges of consecutive ids (store/queues/ready_rows.py). A range either belongs to one lane, or
-is a mixed range with executions of many lanes (mixed_lanes.py). A lease takes the oldest executions of each lane, and
-round_robin.py decides how many each lane gives.
-"""
-
-from __future__ import annotations
+"""The ready queue: holds the PENDING executions, and is the commands' entry point to the scheduler."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from heapq import nsmallest
-from itertools import groupby, islice, repeat
-from operator import ne, neg
+from itertools import filterfalse, islice
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.model.sums import add_count, sums
-from raftsched.state.memory.catalog import Catalog
-from raftsched.state.scheduler.lanes import Lanes
-from raftsched.state.scheduler.limits import Limits
-from raftsched.state.scheduler.mixed_lanes import MixedLanes
+from raftsched.state.memory.catalog import Catalog, Profile, read_namespace
+from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler.blocks import ReadyBlocks
+from raftsched.state.scheduler.cursors import LAST, SHARED, USED, WHOLE_QUEUE, Cursors
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
+from raftsched.state.scheduler.limits import Allowance, handler_slot, queue_slot
+from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.round_robin import Allocation, Allocator, ReadCursor
-from raftsched.state.scheduler.selection import FrontReader, Portion, Selection, priority_of
-from raftsched.state.scheduler.worker_group_cursors import WorkerGroupCursors
-from raftsched.state.scheduler.worker_group_lanes import WorkerGroupLanes
-from raftsched.store import keys, rows
-from raftsched.store.cursors import seek_back
-from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.id_ranges import ranges_in
-from raftsched.store.meta import meta_keys
-from raftsched.store.queues import lane_keys, limit_rows
-from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
+from raftsched.state.scheduler.round_robin import Turns, take_by_priority
+from raftsched.state.scheduler.selection import Selection
+from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
+from raftsched.state.scheduler.throttles import Throttles, Waiter
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.queues import lane_keys
+from raftsched.store.queues.ready_blocks import LOWEST_RANK
 from raftsched.store.writer import Writer
 
-# The executions that one Fire creates for one queue and priority form a mixed range if, in order of id, their lane
-# changes at least this many times.
-MIXED_FROM = 16
-# The most round-robin cursors that are cached. When the cache is full, it is cleared.
-CACHED_CURSORS = 100_000
 
+class ReadyQueue:
+    """The main ready queue, with `suspicion` 0, or that of the suspects with one grade of suspicion (suspects.py).
 
-class _CursorCache(dict[bytes, bytes]):
-    """A write-through cache of the round-robin cursors in the table `meta`, by prefix.
+    Commands change it on the core thread. A lease calls `select`, and then either `take` or `put_back`.
 
-    A missing cursor reads as b"".
+    Invariant: between commands, the lanes have exactly the live records of the stored blocks with this suspicion.
     """
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(
+        self, writer: Writer, catalog: Catalog, queues: Queues, blocks: ReadyBlocks, cursors: Cursors, suspicion: int
+    ) -> None:
         self._writer = writer
-
-    def __missing__(self, prefix: bytes) -> bytes:
-        if len(self) >= CACHED_CURSORS:
-            self.clear()
-        cursor = self[prefix] = self._writer.get(self._writer.tables.meta, meta_keys.meta_cursor(prefix)) or b""
-        return cursor
-
-    def store(self, cursors: Mapping[bytes, bytes]) -> None:
-        if changed := {prefix: cursor for prefix, cursor in cursors.items() if self[prefix] != cursor}:
-            cursor_keys = list(map(meta_keys.meta_cursor(b"").__add__, changed))
-            self._writer.put_each(self._writer.tables.meta, cursor_keys, list(changed.values()))
-            self.update(changed)
-
-
-class ReadyLanes:
-    """One ready queue: its stored ranges, its index of lanes, and its round-robin cursors.
-
-    The main ready queue has `suspicion` 0. With any other value, it is the ready queue of the suspects that have this
-    grade of suspicion (suspects.py). A suspect was already given its fair place by the round-robin when it was first
-    leased, so these queues keep no cursors.
-
-    Commands change it on the core thread. A lease calls `select`, and then `take`.
-
-    Invariant: a lane's count in `_lanes` equals its count in `_in_ranges` plus its executions in `_mixed`, and
-    `by_queue` sums these counts.
-    """
-
-    def __init__(self, writer: Writer, catalog: Catalog, queues: Queues, suspicion: int = 0) -> None:
-        self._writer = writer
-        self.suspicion = suspicion
-        self._table = writer.tables.suspects if suspicion else writer.tables.ready
-        # The bytes before the lane in each key: the suspicion, or nothing in the main ready queue.
-        self._head = bytes((suspicion,)) if suspicion else b""
-        self._meta = writer.tables.meta
         self._catalog = catalog
-        self._queue_stats = queues
-        self._worker_groups = queues.worker_groups
-        # The index of all lanes. It is changed only through `_group_lanes`, which also updates the filtered copies of
-        # it that some worker groups use.
-        self._lanes = Lanes()
-        self._group_lanes = WorkerGroupLanes(self._lanes, catalog, queues.worker_groups)
-        # The cursors of the worker groups that lack a handler for some of their queue's executions. None in a ready
-        # queue of suspects.
-        self._group_cursors = None if suspicion else WorkerGroupCursors(writer)
-        # The cursors that all other worker groups share.
-        self._cursors = _CursorCache(writer)
+        self._stats = queues
+        self._blocks = blocks
+        self._cursors = cursors
+        self.suspicion = suspicion
+        # By queue id and rank. Between commands, none is empty.
+        self._queues: dict[int, dict[int, TenantQueues]] = {}
+        self._throttles = Throttles()
+        # The lanes with at least `lanes.FULL` executions.
+        self._full: set[tuple[TenantQueue, int]] = set()
         # The number of ready executions by queue name, which may be 0. Other threads must copy it before iterating it.
         self.by_queue: dict[str, int] = {}
-        # The prefix of each queue in `by_queue`, by name.
-        self._queues: dict[str, bytes] = {}
-        self._mixed = MixedLanes(writer, queues)
-        # By lane: the number of its executions that are not in mixed ranges. Holds no zeros.
-        self._in_ranges: dict[bytes, int] = {}
-        for queue, counts in _by_queue(self._load().items()).items():
-            self._count(queue, counts, counts.values())
+        # The ids of those queues. No queue has the id 0.
+        self._ids: dict[str, int] = {}
+        # The profile ids of the executions that `flush` will remove, and of those that it will then add.
+        self._leaving: dict[int, int] = {}
+        self._arriving: dict[int, int] = {}
 
-    def _load(self) -> dict[bytes, int]:
-        """Reads the stored ranges, adds their ages to the statistics, and returns the number of executions by lane."""
-        counts = {} if self.suspicion else self._mixed.load()
-        undated_lane, fired_ms = b"", 0
-        for key, value in self._writer.cursor(self._table):
-            if not key.startswith(self._head):
-                continue
-            lane, count = key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value[RANGE_COUNT])
-            ready_ms = int.from_bytes(value[RANGE_READY_MS])
-            if not ready_ms and lane != undated_lane:
-                # Ranges of level 1 store no time, so the time at which the lane's first execution fired is used
-                # instead.
-                (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RANGE_FIRST]])
-                undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
-            self._queue_stats.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
-            add_count(counts, lane, count)
-            add_count(self._in_ranges, lane, count)
-        return counts
+    # --- adding and removing ---
 
-    def add_ranges(self, ranges: Sequence[tuple[bytes, int, int]]) -> None:
-        """Adds executions as single-lane ranges, each given as (lane, first id, count)."""
-        stamp = self._queue_stats.stamp()
-        self._writer.put_many(
-            self._table,
-            [self._head + lane + keys.pack_id(first) for lane, first, _ in ranges],
-            [keys.pack_small_id(count) + stamp for _, _, count in ranges],
-        )
-        for lane, _, count in ranges:
-            add_count(self._in_ranges, lane, count)
-        for queue, counts in _by_queue((lane, count) for lane, _, count in ranges).items():
-            self._became_ready(queue, counts)
+    def add(self, ids: Ints, profiles: Ints, since_ms: int | None = None) -> None:
+        """Adds executions that become ready now, or that have been ready elsewhere since `since_ms`."""
+        self._remove_leaving()
+        columns = self._catalog.columns(profiles)
+        records, queues = lanes.records_of(ids, columns), sorted({traits.queue for traits in columns.counts})
+        for queue in queues:
+            own = records.compress(records["queue"] == queue) if len(queues) > 1 else records
+            self._enter(own, self._blocks.append(self.suspicion, queue, own, since_ms or self._stats.clock.now_ms))
+            self._count(queue, len(own))
+            if since_ms is None:
+                self._stats.count(Flow.READY, queue, len(own))
 
-    def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
-        """Adds the executions that one Fire created.
+    def restore(self, records: Records, blocks: Ints) -> None:
+        """Adds executions that `ReadyBlocks.load` has read."""
+        self._enter(records, blocks)
+        for queue, count in arrays.counts_by_value(arrays.ints(records["queue"])).items():
+            self._count(queue, count)
 
-        `lanes` has the lane of each id from `first` on. New executions are never suspects.
-        """
-        if len(few := list(islice(_runs_by_lane(first, lanes), MIXED_FROM))) < MIXED_FROM:
-            self.add_ranges(few)
+    def add_each(self, profiles: Mapping[int, Profile]) -> None:
+        """Adds executions, given by id, at the end of the command."""
+        for execution, profile in profiles.items():
+            self._arriving[execution] = profile.id
+
+    def remove(self, execution: int, profile: Profile) -> None:
+        """Removes an execution from any position of its lane, at the end of the command."""
+        if self._arriving.pop(execution, None) is None:
+            self._leaving[execution] = profile.id
+
+    def flush(self) -> None:
+        """Carries out `add_each` and `remove` as batches. Raises ImpossibleState if one to remove is absent."""
+        self._remove_leaving()
+        if self._arriving:
+            arriving, self._arriving = self._arriving, {}
+            self.add(arrays.ints(list(arriving)), arrays.ints(list(arriving.values())))
+
+    def _remove_leaving(self) -> None:
+        if not self._leaving:
             return
-        ready_ms = int.from_bytes(self._queue_stats.stamp())
-        ranges: list[tuple[bytes, int, int]] = []
-        for priority, found in groupby(lanes, priority_of):
-            alike = list(found)
-            # Executions that often alternate between lanes are stored as one mixed range. Level 1 has no mixed ranges,
-            # and is the only level at which `ready_ms` is 0.
-            if ready_ms and self._mixed.has_capacity and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
-                self._mixed.add(first, alike, ready_ms)
-                self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))
-            else:
-                ranges += _runs_by_lane(first, alike)
-            first += len(alike)
-        if ranges:
-            self.add_ranges(ranges)
+        leaving, self._leaving = self._leaving, {}
+        columns = self._catalog.columns(arrays.ints(list(leaving.values())))
+        for queue, rank, runs in lanes.divide(lanes.records_of(arrays.ints(list(leaving)), columns), 0):
+            if (ready := self._queues.get(queue, {}).get(rank)) is None:
+                raise ImpossibleState("an execution is PENDING but not in the ready queue")
+            entries = b"".join([ready.remove(*run) for run in runs])
+            emptied = {tenant for tenant, _, _ in runs if tenant not in ready.tenants}
+            self._cursors.forget_tenants((self.suspicion, queue, rank), emptied)
+            self._release(queue, rank, entries)
 
-    def _became_ready(self, queue: bytes, counts: Mapping[bytes, int]) -> None:
-        self._count(queue, counts, counts.values())
-        self._queue_stats.became_ready(lane_keys.lane_queue(queue), sum(counts.values()))
+    def _enter(self, records: Records, blocks: Ints | int) -> None:
+        for queue, rank, runs in lanes.divide(records, blocks):
+            priorities = self._queues.setdefault(queue, {})
+            if rank not in priorities:
+                priorities[rank] = TenantQueues(self._new_kind, self._full)
+            priorities[rank].add(runs)
 
-    def add(self, by_lane: dict[bytes, list[int]]) -> None:
-        """Adds executions, given as ids by lane. The ids need not be sorted."""
-        ranges = [(lane, first, count) for lane, ids in by_lane.items() for first, count in ranges_in(sorted(ids))]
-        if ranges:
-            self.add_ranges(ranges)
+    def _new_kind(self, kind: int) -> Kind:
+        handler, namespace, concurrency_limit = lanes.unpack_kind(kind)
+        names = self._catalog.handler_name(handler), read_namespace(self._writer, (keys.NAMESPACE, namespace))
+        return Kind(*names, handler_slot(handler), concurrency_limit)
 
-    def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
-        """Chooses up to `limit` executions that these handlers can run, from the queues in the given order.
+    def _release(self, queue: int, rank: int, entries: bytes) -> None:
+        """Accounts for entries that have left their lanes, and drops the priority and the queue if they are empty."""
+        self._blocks.release(queue, entries)
+        self._count(queue, -len(entries) // ENTRY_BYTES)
+        priorities = self._queues[queue]
+        if not priorities[rank].tenants:
+            del priorities[rank]
+            self._cursors.forget((self.suspicion, queue, rank))
+        if not priorities:
+            del self._queues[queue]
+            self._cursors.forget((self.suspicion, queue, WHOLE_QUEUE))
+            self._throttles.forget(queue)
 
-        Nothing is stored or removed until the result is passed to `take`.
-        """
-        seen: dict[bytes, tuple[Lanes, ReadCursor]] = {}
-        in_part: dict[bytes, HandlerSet] = {}
-        for queue in map(keys.pack_small_id, queues):
-            lanes = self._group_lanes.seen_by(queue, handlers)
-            lanes.unthrottle_refilled(now_ms)
-            if self._group_cursors is None:
-                seen[queue] = lanes, lambda _prefix: b""
-            elif lanes is self._lanes:
-                seen[queue] = lanes, self._cursors.__getitem__
-            else:
-                seen[queue], in_part[queue] = (lanes, partial(self._group_cursors.get, handlers)), handlers
-        return Selection(self._front_reader(), Allocator(limits, now_ms).select(seen, limit), in_part)
+    def _count(self, queue: int, by: int) -> None:
+        name = self._catalog.queue_name(queue)
+        self.by_queue[name], self._ids[name] = self.by_queue.get(name, 0) + by, queue
 
-    def _front_reader(self) -> FrontReader:
-        return FrontReader(self._writer.cursor(self._table), self._head, self._in_ranges, self._mixed)
-
-    def take(self, selection: Selection) -> None:
-        """Removes the selected executions from the ready queue, and stores the advanced cursors."""
-        if portions := [portion for front in selection.fronts for portion in front.portions]:
-            self._remove_portions(portions)
-        for priority, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
-            if mixed_amounts:
-                self._mixed.take(priority, mixed_amounts, mixed_ids)
-            self._count(priority[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
-        if self._group_cursors is None:
-            return
-        for queue, cursors in selection.cursors.items():
-            if (handlers := selection.partial.get(queue)) is None:
-                self._cursors.store(cursors)
-                continue
-            serving = self._worker_groups.serving(self._catalog.queue_name(lane_keys.lane_queue(queue)))
-            for prefix, cursor in cursors.items():
-                self._group_cursors.put(handlers, prefix, cursor, serving)
-        self._drop_idle_group_cursors(selection.amounts)
-
-    def _remove_portions(self, portions: Sequence[Portion]) -> None:
-        _, amounts, _, lanes, range_keys, stamps = zip(*portions, strict=True)
-        self._writer.delete_many(self._table, range_keys)
-        for lane, amount in zip(lanes, amounts, strict=True):
-            add_count(self._in_ranges, lane, -amount)
-        rests = [
-            self._row(lane, first + taken, staying, stamp)
-            for first, taken, staying, lane, _, stamp in portions
-            if staying
-        ]
-        if rests:
-            self._writer.put_many(self._table, *zip(*rests, strict=True))
-        ages = [lane[: lane_keys.QUEUE_BYTES] + stamp for lane, stamp in zip(lanes, stamps, strict=True)]
-        for age, count in sums(ages, amounts).items():
-            self._queue_stats.remove_ready(
-                lane_keys.lane_queue(age), int.from_bytes(age[lane_keys.QUEUE_BYTES :]), count
-            )
-
-    def _row(self, lane: bytes, first: int, count: int, stamp: bytes) -> tuple[bytes, bytes]:
-        return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
-
-    def _drop_idle_group_cursors(self, lanes: Iterable[bytes]) -> None:
-        """Removes the worker groups' cursors of these lanes' queues and tenant queues, if those are now empty."""
-        if not self._group_cursors:
-            return
-        for tenant_queue in sorted({lane[: lane_keys.TENANT_QUEUE_BYTES] for lane in lanes}):
-            if not self._group_lanes.has_ready(tenant_queue[: lane_keys.QUEUE_BYTES]):
-                self._group_cursors.forget_queue(tenant_queue[: lane_keys.QUEUE_BYTES])
-            elif tenant_queue not in self._lanes.lane_counts:
-                self._group_cursors.forget(tenant_queue)
-
-    def remove(self, lane: bytes, execution: int) -> None:
-        """Removes one execution from any position of its lane. Raises ImpossibleState if it is not there."""
-        if self._catalog.moves_lanes and self._contains(older := lane_keys.without_namespace(lane), execution):
-            lane = older
-        if not self._mixed.remove(lane, execution):
-            self._split_range(lane, execution)
-        self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
-        self._drop_idle_group_cursors([lane])
-
-    def _contains(self, lane: bytes, execution: int) -> bool:
-        cursor, prefix = self._writer.cursor(self._table), self._head + lane
-        key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
-        end = int.from_bytes(key[lane_keys.RANGE_FIRST]) + int.from_bytes(value[RANGE_COUNT])
-        return (key.startswith(prefix) and execution < end) or execution in self._mixed.of(lane)
-
-    def take_without_namespace(self, limit: int) -> dict[int, int]:
-        """Removes up to `limit` executions from the old lanes that all namespaces shared.
-
-        It is called after lanes have been split by namespace. Returns the time at which each execution became ready, by
-        id. The caller moves the executions to the new lanes with `put_back`.
-        """
-        amounts: dict[bytes, int] = {}
-        older = (lane for lane in self._group_lanes.all_lanes() if not any(lane_keys.lane_limited(lane)[1:]))
-        for lane in nsmallest(limit, older):
-            if amount := min(self.count(lane), limit):
-                amounts[lane], limit = amount, limit - amount
-        selection = Selection(self._front_reader(), Allocation(amounts, {}), {})
-        ready_ms: dict[int, int] = {}
-        for front in selection.fronts:
-            for first, taken, _, _, _, stamp in front.portions:
-                ready_ms |= dict.fromkeys(range(first, first + taken), int.from_bytes(stamp))
-            ready_ms |= {execution: self._mixed.ready_ms(front.priority, execution) for execution in front.mixed_ids}
-        self.take(selection)
-        return ready_ms
-
-    def put_back(self, lane: bytes, executions: Sequence[int], ready_ms: int) -> None:
-        """Adds executions, in ascending order, with their original ready time.
-
-        They do not count as newly ready in the queue's statistics.
-        """
-        for first, count in ranges_in(executions):
-            self._writer.put(self._table, *self._row(lane, first, count, keys.pack_id(ready_ms)))
-        add_count(self._in_ranges, lane, len(executions))
-        self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [len(executions)])
-        self._queue_stats.add_ready(lane_keys.lane_queue(lane), ready_ms, len(executions))
-
-    def _split_range(self, lane: bytes, execution: int) -> None:
-        cursor, prefix = self._writer.cursor(self._table), self._head + lane
-        key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
-        first, stamp = int.from_bytes(key[lane_keys.RANGE_FIRST]), value[RANGE_READY_MS]
-        end = first + int.from_bytes(value[RANGE_COUNT])
-        if not key.startswith(prefix) or execution >= end:
-            raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
-        self._writer.delete(self._table, key)
-        add_count(self._in_ranges, lane, -1)
-        for start, stop in ((first, execution), (execution + 1, end)):
-            if start < stop:
-                self._writer.put(self._table, *self._row(lane, start, stop - start, stamp))
-        self._queue_stats.remove_ready(lane_keys.lane_queue(lane), int.from_bytes(stamp), 1)
-
-    def forget_queues(self, names: Iterable[str]) -> None:
+    def forget_queues(self, names: Sequence[str]) -> None:
         """Drops empty queues whose names the sweep has removed. If a name is used again, it gets a new id."""
         # The dict is replaced rather than changed, since other threads may be iterating it.
         by_queue = dict(self.by_queue)
         for name in names:
-            if name in self._queues:
-                self._lanes.forget_queue(self._queues.pop(name))
-                del by_queue[name]
+            by_queue.pop(name, None)
+            self._ids.pop(name, None)
         self.by_queue = by_queue
 
-    def remove_cursor(self, prefix: bytes) -> None:
-        self._writer.delete(self._meta, meta_keys.meta_cursor(prefix))
-        self._cursors.pop(prefix, None)
+    # --- leasing ---
+
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet) -> Selection:
+        """Chooses up to `limit` executions that these handlers can run, from the queues in the given order."""
+        self.flush()
+        selection = Selection(Allowance(self._stats.limits, self._stats.clock.now_ms))
+        for queue in queues:
+            if limit and queue in self._queues:
+                limit -= self._select_from(queue, limit, handlers, selection)
+        return selection
+
+    def _select_from(self, queue: int, limit: int, handlers: HandlerSet, selection: Selection) -> int:
+        allowance, throttles = selection.allowance, self._throttles
+
+        def wait(slot: int, waiter: Waiter) -> None:
+            throttles.wait(queue, slot, allowance.refill_ms(slot), waiter)
+
+        throttles.ease_refilled(queue, self._stats.clock.now_ms)
+        if not (limit := min(limit, allowance.left(queue_slot(queue)))):
+            throttles.queues.add(queue)
+            wait(queue_slot(queue), (throttles.queues.discard, queue))
+            return 0
+        priorities, places = [], []
+        of_queue = (self.suspicion, queue, WHOLE_QUEUE), SHARED
+        for rank, ready in sorted(self._queues[queue].items()):
+            if foreign := ready.foreign_kinds(handlers):
+                of_queue = of_queue[0], handlers.digest
+            places.append(((self.suspicion, queue, rank), handlers.digest if foreign else SHARED))
+            priorities.append(Turns(rank, ready, foreign, self._cursors.get(*places[-1]), allowance, wait))
+        count, moved = take_by_priority(priorities, limit, self._cursors.get(*of_queue), allowance)
+        if moved:
+            selection.cursors[of_queue] = moved
+        for turns, place in zip(priorities, places, strict=True):
+            if turns.taken:
+                selection.parts[queue, turns.rank] = b"".join(turns.taken)
+                selection.cursors[place] = turns.last_lanes | {LAST: turns.last, USED: turns.used}
+        return count
+
+    def take(self, selection: Selection) -> None:
+        """Gives up the selected executions, and stores the advanced cursors.
+
+        The selection has throttled what it used up. So if not all of it is leased, the caller must pass the slots in
+        `selection.allowance.spent` to `limits_eased`.
+        """
+        for (queue, rank), entries in selection.parts.items():
+            self._release(queue, rank, entries)
+        for (scope, group), moved in selection.cursors.items():
+            _, queue, rank = scope
+            if (ready := self._queues.get(queue, {}).get(rank)) is not None:
+                emptied = set(filterfalse(ready.tenants.__contains__, moved)) - {LAST, USED}
+                self._cursors.forget_tenants(scope, emptied)
+                for tenant in emptied:
+                    del moved[tenant]
+            elif rank != WHOLE_QUEUE or queue not in self._queues:
+                continue
+            serving = partial(self._stats.worker_groups.serving, self._catalog.queue_name(queue))
+            self._cursors.move(scope, group, moved, serving)
+
+    def put_back(self, selection: Selection, profiles: Ints) -> None:
+        """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""
+        records = lanes.records_of(selection.ids_by_turn(), self._catalog.columns(profiles))
+        self._enter(records, selection.entries()["block"])
+        self._throttles.ease(selection.allowance.spent)
 
     def limits_eased(self, slots: Sequence[int]) -> None:
-        """Unthrottles, for every worker group, the lanes that the limits at these slots have blocked.
-
-        Call it when the limits may have capacity again. A slot is the number of a limit (limits.py), and leases skip a
-        throttled lane.
-        """
-        for lanes in self._group_lanes:
-            lanes.unthrottle(slots)
+        """Unthrottles what the limits at these slots (limits.py) have blocked. Call it when they may have capacity."""
+        self._throttles.ease(slots)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
-        """Unthrottles, for every worker group, the lanes whose rate limits have refilled by `now_ms`."""
-        for lanes in self._group_lanes:
-            lanes.unthrottle_refilled(now_ms)
+        """Unthrottles everything whose rate limit has refilled by `now_ms`."""
+        for queue in self._queues:
+            self._throttles.ease_refilled(queue, now_ms)
+
+    # --- reading, for the background loops ---
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
         """Returns how many unthrottled ready executions of a queue these handlers can run; 0 during a pause."""
-        number = self._unless_paused(queue)
-        return self._group_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
+        number = self._ids.get(queue, 0)
+        if number not in self._queues or number in self._throttles.queues or queue in self._stats.pauses:
+            return 0
+        return sum([ready.leasable(handlers) for ready in self._queues[number].values()])
+
+    def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
+        """Returns when a rate limit that throttles the queue next refills.
+
+        Returns None without such a limit, during a pause, or if the queue has nothing for these handlers.
+        """
+        if queue in self._stats.pauses or (refill_ms := self._throttles.refill_ms(self._ids.get(queue, 0))) is None:
+            return None
+        has_work = any(len(ready.foreign_kinds(handlers)) < len(ready.kinds) for _, ready in self._priorities(queue))
+        return refill_ms if has_work else None
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """Returns 0 if something can be leased now, else the result of `refill_ms`."""
         return 0 if self.leasable(queue, handlers) else self.refill_ms(queue, handlers)
 
-    def count(self, lane: bytes) -> int:
-        """Returns the number of ready executions in a lane."""
-        return self._lanes.counts.get(lane, 0)
-
-    def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
-        """Returns the queues' non-empty lanes with their counts, as they are at this call. Thread-safe."""
-        prefixes = tuple(filter(None, map(self._queues.get, queues)))
-        counts = self._lanes.counts.copy() if prefixes else {}
-        return (pair for pair in counts.items() if pair[0].startswith(prefixes))
-
-    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
-        return map(self._lanes.counts.get, lanes, repeat(0))
-
-    def lanes_by_handler(self, queue: str) -> Mapping[str, Collection[bytes]]:
-        return self._group_lanes.by_handler(self._queues.get(queue, b""))
-
-    def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        return self._mixed.heads(queue, most)
-
-    def last_tenant(self, priority: bytes) -> bytes:
-        """Returns the 4-byte id of the tenant that was served last at a priority of a queue, or b"" if none was.
-
-        Leases to worker groups that have their own cursors do not count.
-        """
-        cursor = self._cursors[priority]
-        return limit_rows.TENANT_CURSOR.unpack(cursor)[0] if cursor else b""
-
     @property
     def has_full_lane(self) -> bool:
         """Whether any lane has at least `lanes.FULL` ready executions."""
-        return self._lanes.has_full
+        return bool(self._full)
 
     def is_shared(self, queue: str) -> bool:
         """Whether a queue may have had jobs of more than one lane."""
-        number = self._queues.get(queue)
-        return number is not None and self._catalog.is_shared(keys.unpack_small_id(number))
+        return queue in self._ids and self._catalog.is_shared(self._ids[queue])
 
-    def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
-        """Returns when a rate limit that throttles the queue next refills; None without one, or during a pause."""
-        number = self._unless_paused(queue)
-        return self._group_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
+    # --- reading, on any thread. Lanes are named by their keys (store/queues/lane_keys.py). ---
 
-    def _unless_paused(self, queue: str) -> bytes | None:
-        return None if queue in self._queue_stats.pauses else self._queues.get(queue)
+    def count(self, lane: bytes) -> int:
+        """Returns the number of ready executions in a lane. A key without a namespace covers all namespaces."""
+        queue, rank, tenant, handler, key, last = lane_keys.unpack(lane)
+        if (ready := self._queues.get(queue, {}).get(rank)) is None or (own := ready.tenants.get(tenant)) is None:
+            return 0
+        size, slot = 0, handler_slot(handler)
+        for number, kind in ready.kinds.copy().items():
+            if kind.handler_slot == slot and last in (0, kind.concurrency_limit or lanes.unpack_kind(number)[1]):
+                size += len(own.lanes.get(number << KEY_BITS | key, b""))
+        return size // ENTRY_BYTES
 
-    def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
-        """Adds each of `changes` to the count of the corresponding lane, and to the total of their queue."""
-        self._group_lanes.change(queue, zip(lanes, changes, strict=True))
-        name = self._catalog.queue_name(lane_keys.lane_queue(queue))
-        self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)
-        self._queues[name] = queue
+    def handlers(self, queue: str) -> set[str]:
+        """Returns the handlers that have ready executions in a queue."""
+        return {kind.handler for _, ready in self._priorities(queue) for kind in ready.kinds.copy().values()}
 
+    def by_namespace(self, queue: str, handler: str) -> Counter[tuple[int, int]]:
+        """Counts a handler's ready executions by the interned name that `read_namespace` turns into their namespace."""
+        counts: Counter[tuple[int, int]] = Counter()
+        for _, ready in self._priorities(queue):
+            for number, kind in ready.kinds.copy().items():
+                if kind.handler == handler:
+                    counts[keys.NAMESPACE, lanes.unpack_kind(number)[1]] += kind.count
+        return counts
 
-def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, int]]:
-    """Sums (lane, count) pairs, and returns the sums by queue and lane."""
-    queues: dict[bytes, dict[bytes, int]] = {}
-    for lane, count in counts:
-        lanes = queues.setdefault(lane[: lane_keys.QUEUE_BYTES], {})
-        lanes[lane] = lanes.get(lane, 0) + count
-    return queues
+    def lane_counts(self, queues: Iterable[str]) -> Iterator[tuple[bytes, int]]:
+        """Returns the queues' lanes with their counts, as they are at this call."""
+        found = [(path, own, list(map(len, own.values()))) for queue in queues for path, own in self._tenants(queue)]
+        return (
+            (self._key(path, lane), size // ENTRY_BYTES)
+            for path, own, sizes in found
+            for lane, size in zip(own, sizes, strict=True)
+        )
 
+    def heads(self, queue: str, most: int) -> list[tuple[int, bytes]]:
+        """Returns (oldest execution, lane) for up to `most` lanes of a queue, highest priority first."""
+        found = ((lanes.oldest(own[lane]), self._key(path, lane)) for path, own in self._tenants(queue) for lane in own)
+        return list(islice(found, most))
 
-def _runs_by_lane(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
-    """Yields (lane, first id, count) for each run of consecutive executions that are in the same lane."""
-    for lane, alike in groupby(lanes):
-        count = len(list(alike))
-        yield lane, first, count
-        first += count
+    def _priorities(self, queue: str) -> list[tuple[int, TenantQueues]]:
+        return sorted(self._queues.get(self._ids.get(queue, 0), {}).copy().items())
+
+    def _tenants(self, queue: str) -> Iterator[tuple[tuple[int, int, int], dict[int, Entries]]]:
+        """Yields (queue id, priority, tenant) for each tenant queue, with a copy of its lanes."""
+        for rank, ready in self._priorities(queue):
+            for tenant, own in ready.tenants.copy().items():
+                yield (self._ids.get(queue, 0), LOWEST_RANK - rank, tenant), own.lanes.copy()
+
+    def _key(self, path: tuple[int, int, int], lane: int) -> bytes:
+        handler, namespace, limit = lanes.unpack_kind(lane >> KEY_BITS)
+        last = limit or (namespace if self._catalog.by_namespace else 0)
+        return lane_keys.lane(*path, handler, lane & KEY_MASK, last)

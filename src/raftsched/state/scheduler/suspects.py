@@ -5,13 +5,13 @@ the fewer suspects may share a worker; at the highest, ALONE, a suspect runs on 
 suspicion has a separate ready queue, and one lease contains executions of one suspicion only.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Generic, TypeVar
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import ALONE, group_size, is_suspect
-from raftsched.state.memory.catalog import Catalog
 from raftsched.state.scheduler.queues import Queues
-from raftsched.state.scheduler.ready import ReadyLanes
+from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.store import keys, rows
 from raftsched.store.executions.writing import Executions
 from raftsched.store.queues import lane_keys
@@ -24,8 +24,10 @@ RENEWED_WITHIN_MS = 1_000
 # is not reserved while it has a lease older than this: that lease may never end, and the queue would stand still.
 LONG_RUN_MS = 60_000
 
+Ready = TypeVar("Ready", bound=ReadyQueue)
 
-class Suspects:
+
+class Suspects(Generic[Ready]):
     """The ready queues of suspects, and the number of suspects that each session has leased.
 
     Commands change it on the core thread. The object is falsy while there is no suspect, so that an ordinary lease
@@ -37,18 +39,17 @@ class Suspects:
     def __init__(
         self,
         writer: Writer,
-        catalog: Catalog,
+        new_ready: Callable[[int], Ready],
         queues: Queues,
         sessions: Mapping[int, rows.SessionRow],
         executions: Executions,
     ) -> None:
         self._writer = writer
-        self._catalog = catalog
-        self._queues = queues
+        self._new_ready = new_ready
         self._worker_groups = queues.worker_groups
         self._sessions = sessions
         # The ready queues by suspicion. Each is created on demand, and `trim` drops it once it is empty.
-        self._ready: dict[int, ReadyLanes] = {}
+        self._ready: dict[int, Ready] = {}
         # By session and suspicion: the number of leased suspects. Holds no zeros and no empty dicts.
         self._leased: dict[int, dict[int, int]] = {}
         for key, _ in writer.cursor(writer.tables.suspects):
@@ -67,13 +68,13 @@ class Suspects:
         """Drops the ready queues that are empty. Call it only between entries."""
         self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
 
-    def ready(self, suspicion: int) -> ReadyLanes:
+    def ready(self, suspicion: int) -> Ready:
         """Returns the ready queue of one suspicion, which is created if necessary."""
         if suspicion not in self._ready:
-            self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._queues, suspicion)
+            self._ready[suspicion] = self._new_ready(suspicion)
         return self._ready[suspicion]
 
-    def all_ready(self) -> list[ReadyLanes]:
+    def all_ready(self) -> list[Ready]:
         """Returns the ready queues in order of suspicion."""
         return [self._ready[suspicion] for suspicion in sorted(self._ready)]
 
@@ -85,7 +86,7 @@ class Suspects:
                 counts[queue] = counts.get(queue, 0) + count
         return counts
 
-    def ready_queues(self) -> list[ReadyLanes]:
+    def ready_queues(self) -> list[Ready]:
         """Returns the ready queue of each suspicion. Thread-safe."""
         return list(self._ready.values())
 
@@ -133,7 +134,7 @@ class Suspects:
         """Whether the session has leased a suspect that must run alone."""
         return ALONE in self._leased.get(session, ())
 
-    def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyLanes, int]]:
+    def offers(self, session: int, now_ms: int) -> Iterator[tuple[Ready, int]]:
         """Yields each ready queue that an open session may lease from, with the most executions that it may take.
 
         A suspect that must run alone comes first, because a worker is rarely empty and the chance must be used. The

@@ -1,7 +1,8 @@
 """The keys of the ready queue. Each begins with a *lane*, which identifies one FIFO subqueue.
 
 A lane's prefixes identify the groups among which the scheduler does round-robin: the queue, the priority within it, and
-the *tenant queue* within that. state/scheduler/ explains the algorithm.
+the *tenant queue* within that. state/scheduler/ explains the algorithm. From level 4 on, no row has such a key
+(ready_blocks.py), but the scheduler's readers still name a lane by it.
 """
 
 import struct
@@ -11,7 +12,7 @@ from raftsched.store.keys import CONCURRENCY_KEY, ID_BYTES, NAMESPACE, unpack_sm
 _LANE = struct.Struct(">IBIIII")
 _LIMITED = struct.Struct(">9xIII")
 
-# ready: (lane, first execution u64) -> see ready_rows.py
+# ready: (lane, first execution u64) -> see store/earlier/ready_rows.py
 # A lane is (queue u32, 255 - priority u8, tenant u32, handler u32, concurrency key u32, concurrency limit u32), so the
 # same limits apply to all of its executions. Names appear as interned ids, and concurrency key 0 means none.
 # Once a worker that is restricted to one namespace has connected, lanes are *split by namespace*: a lane without a
@@ -57,5 +58,7 @@ def lane_queue(key: bytes) -> int:
     return unpack_small_id(key[:QUEUE_BYTES])
 
 
+# Returns the six fields of a lane's key.
+unpack = _LANE.unpack
 # Returns (handler, concurrency key, concurrency limit) from a lane's key.
 lane_limited = _LIMITED.unpack_from

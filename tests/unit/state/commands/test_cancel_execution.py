@@ -120,7 +120,7 @@ def test_an_execution_that_fails_after_the_cancel_is_cancelled_without_a_retry(n
         row.leased_ms,
         row.leased_ms + 1,
     )
-    assert (node.table("due"), node.table("ready"), node.table("dead_letters")) == ([], [], [])
+    assert (node.table("due"), node.table("ready_blocks"), node.table("dead_letters")) == ([], [], [])
     node.check()
 
 

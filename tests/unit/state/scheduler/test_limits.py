@@ -13,8 +13,8 @@ from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
 from raftsched.state.results import Done, Leased, LimitStored
 from raftsched.state.rules.executions import unfinished
-from raftsched.store import keys
-from raftsched.store.queues import lane_keys, limit_rows
+from raftsched.state.scheduler.ring import Ring
+from raftsched.store.queues import limit_rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.state.support.machines import QUEUE, Node, cancel_command, profile
 
@@ -399,64 +399,24 @@ def test_an_execution_waits_for_both_its_rate_and_its_concurrency_limit(node: No
 # --- large backlogs ---
 
 
-def pile_up(node: Node, count: int, **settings: object) -> None:
-    """Adds `count` ready executions as a single range of the ready queue, without rows for the executions."""
-    node.create(1, **settings)
-    node.fire()
-    (execution,) = [keys.unpack_id(key[lane_keys.RANGE_FIRST]) for key, _ in node.table("ready")][-1:]
-    lane = node.machine._context.catalog.profile(keys.pack_small_id(node.execution(execution).profile)).lane
-    context = node.machine._context
-    first = 1 << 40
-    for number in range(0, count, count // 20):
-        context.ready.add_ranges([(lane, first + 2 * number, count // 20)])
-
-
-def test_a_million_throttled_executions_cost_a_lease_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    node = Node(tmp_path / "million")
-    put(node, OF_TENANT, "noisy", concurrency=1)
-    pile_up(node, 1_000_000, tenant="noisy")
-    session = node.open_session()
-    assert len(node.lease(session, 1_000).executions) == 1
-    assert node.machine.ready_by_queue[QUEUE] == 1_000_000
-    steps = 0
-    context = node.machine._context
-    cursor_of = context.writer.cursor
-
-    class Counted:
-        def __init__(self, cursor: object) -> None:
-            self._cursor = cursor
-
-        def __getattr__(self, name: str) -> object:
-            nonlocal steps
-            steps += 1
-            return getattr(self._cursor, name)
-
-    monkeypatch.setattr(context.writer, "cursor", lambda table: Counted(cursor_of(table)))
-    for _ in range(20):
-        assert node.lease(session, 1_000).executions == ()
-    assert steps == 0
-    node.create(1, tenant="quiet")
-    node.fire()
-    steps = 0
-    assert counts(node, node.lease(session, 1_000)) == {"quiet": 1}
-    assert steps < 20
-    assert node.machine.leasable(QUEUE) == 0
-    node.machine.close()
-
-
-def test_each_blocked_concurrency_key_is_checked_only_once(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("by", ["tenant", "handler", "concurrency_key"])
+def test_throttled_executions_cost_a_lease_nothing(node: Node, monkeypatch: pytest.MonkeyPatch, by: str) -> None:
     for number in range(50):
-        node.create(2, concurrency_key=f"k{number}", concurrency_limit=1)
+        name = f"noisy{number}"
+        node.create(20, concurrency_limit=int(by == "concurrency_key"), **{by: name})
+        if by != "concurrency_key":
+            put(node, OF_TENANT if by == "tenant" else OF_HANDLER, name, concurrency=1)
     node.fire()
     session = node.open_session()
     assert len(node.lease(session, 1_000).executions) == 50
-    limits = node.machine._context.limits
-    asked: list[int] = []
-    key_capacity = limits.key_capacity
-    monkeypatch.setattr(limits, "key_capacity", lambda key, limit: asked.append(key) or key_capacity(key, limit))
-    for _ in range(10):
-        assert node.lease(session, 1_000).executions == ()
-    assert len(asked) == 50
+    steps, after = [], Ring.after
+    monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
+    assert (node.lease(session, 1_000).executions, steps) == ((), [])
+    node.create(1, tenant="quiet")
+    node.fire()
+    assert counts(node, node.lease(session, 1_000)) == {"quiet": 1}
+    assert len(steps) <= 3
+    assert node.machine.leasable(QUEUE) == 0
 
 
 # --- commands ---
@@ -508,5 +468,5 @@ def test_a_node_without_workers_does_not_accumulate_refill_times(node: Node) -> 
         leased = node.lease(session, 10)
         if leased.executions:
             node.ack(leased.token, leased.executions)
-    heaps = node.machine._context.ready._lanes._refill_heaps
+    heaps = node.machine._context.ready._throttles._refills
     assert max(map(len, heaps.values())) <= 8

@@ -1,8 +1,8 @@
 """Applies commands in random order: no limit is exceeded, the counts stay correct, and replicas agree.
 
 A second machine runs next to the one under test, and is restarted constantly. It therefore has nothing throttled, no
-cached cursors, and freshly recounted leases. Both must lease the same, whether a handler's lanes are throttled one by
-one or as a tree.
+cached cursors, and freshly recounted leases. Both must lease the same, whether the lanes of a concurrency key are
+unthrottled at once or in their turns.
 """
 
 import tempfile
@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
-from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler import tenant_queues
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import LEASED, RUNNING, Node
@@ -33,11 +33,14 @@ KEYS = st.sampled_from([("", 0), ("", 0), ("k", 1), ("k", 3), ("l", 2)])
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
-    throttled_singly = lanes.MOST_THROTTLED_SINGLY
+    throttled_singly = tenant_queues.MOST_UNTHROTTLED_AT_ONCE
 
     @initialize()
     def begin(self) -> None:
-        self.singly_before, lanes.MOST_THROTTLED_SINGLY = lanes.MOST_THROTTLED_SINGLY, self.throttled_singly
+        self.singly_before, tenant_queues.MOST_UNTHROTTLED_AT_ONCE = (
+            tenant_queues.MOST_UNTHROTTLED_AT_ONCE,
+            self.throttled_singly,
+        )
         self.directory = tempfile.TemporaryDirectory()
         self.node = Node(Path(self.directory.name) / "state")
         self.cold = Node(Path(self.directory.name) / "cold", node_id=9)
@@ -208,11 +211,11 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             self.node.machine.close()
             self.cold.machine.close()
             self.directory.cleanup()
-            lanes.MOST_THROTTLED_SINGLY = self.singly_before
+            tenant_queues.MOST_UNTHROTTLED_AT_ONCE = self.singly_before
 
 
 class ManyLanesInAnyOrder(LimitsInAnyOrder):
-    throttled_singly = 1
+    throttled_singly = 0
 
 
 LimitsInAnyOrder.TestCase.settings = settings(max_examples=12, stateful_step_count=30, deadline=None)

@@ -4,13 +4,15 @@ from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
+from raftsched.state.earlier.scheduler.round_robin import LOWER_PRIORITY_EVERY
 from raftsched.state.results import Leased, LimitStored
-from raftsched.state.scheduler.round_robin import LOWER_PRIORITY_EVERY
+from raftsched.state.scheduler.ring import Ring
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import Node
 
@@ -140,8 +142,8 @@ def test_how_a_number_is_split_into_leases_does_not_change_the_shares(limits: li
             node.fire(10_000)
             session = node.open_session()
             blocks = [node.lease(session, part) for part in parts]
-            node.machine.close()
             names = [node.machine.profile(number) for block in blocks for number in block.profiles]
+            node.machine.close()
             return Counter(name.priority for name in names), Counter(
                 name.tenant for name in names if name.priority == 9
             )
@@ -218,41 +220,26 @@ def test_a_tenants_handlers_are_served_round_robin_and_oldest_first(node: Node) 
     assert jobs[1:6:2] == second
 
 
-def test_the_cost_of_a_lease_does_not_grow_with_a_thousand_handlers(node: Node) -> None:
+def test_the_cost_of_a_lease_does_not_grow_with_a_thousand_handlers(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for number in range(300):
         node.create(1, handler=f"h{number}")
     node.fire()
     session = node.open_session()
-    reads = []
-    ready = node.machine._context.ready
-    select = ready.select
-
-    def counted(*arguments: object) -> object:
-        selection = select(*arguments)  # type: ignore[arg-type]
-        reads.append(sum(len(front.portions) + len(front.mixed_amounts) for front in selection.fronts))
-        return selection
-
-    ready.select = counted  # type: ignore[method-assign, assignment]
-    for _ in range(5):
-        node.lease(session, 2)
-    assert reads == [2] * 5
+    steps, after = [], Ring.after
+    monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
+    node.lease(session, 2)
+    assert len(steps) == 2 * 2
 
 
-def test_the_fast_path_for_queues_with_one_lane_leases_the_same(tmp_path: Path) -> None:
-    quick, slow = Node(tmp_path / "quick"), Node(tmp_path / "slow")
-    slow.machine._context.ready._lanes.sole = lambda _queue: None  # type: ignore[method-assign]
-    for node in (quick, slow):
-        session = node.open_session("a", "b")
-        for count in (5, 3, 9):
-            node.create(count, queue="a", tenant="t")
-            node.create(count, queue="b")
-            node.fire()
-            for limit in (1, 4, 2):
-                node.lease(session, limit, "b", "a")
-    assert quick.dump() == slow.dump()
-    assert quick.machine.digest == slow.machine.digest
-    for node in (quick, slow):
-        node.machine.close()
+def test_a_few_lanes_give_many_executions_in_a_few_turns(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.create(1_000, tenants="ab")
+    node.fire()
+    steps, after = [], Ring.after
+    monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
+    assert Counter(tenants(node, node.lease(node.open_session(), 900))) == {"a": 450, "b": 450}
+    assert len(steps) <= 10
 
 
 def test_a_queue_is_shared_once_it_had_a_second_lane(node: Node) -> None:

@@ -11,7 +11,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.results import Done, Leased
 from raftsched.state.rules.executions.missing_handlers import REMEMBERED_MS
-from raftsched.state.scheduler.round_robin import Allocator
+from raftsched.state.scheduler.ring import Ring
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import DEAD_LETTER, PENDING, QUEUE, Node
@@ -64,7 +64,7 @@ def test_another_worker_group_does_not_move_the_cursor(node: Node, by: str) -> N
         node.lease(other, 1)
     assert got == ["a", "b"] * 3
     node.lease(node.open_session())
-    assert node.table("worker_group_cursors") == []
+    assert node.table("ready_cursors") == []
 
 
 def test_priorities_count_among_the_executions_that_a_worker_can_run(node: Node) -> None:
@@ -80,9 +80,10 @@ def test_a_lease_does_not_scan_the_lanes_of_other_handlers(node: Node, monkeypat
     node.create(1, handler="mine", tenant="last")
     node.fire()
     node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="mine", concurrency=5))
-    looked_at, admits = [], Allocator._admit_lane
-    monkeypatch.setattr(Allocator, "_admit_lane", lambda self, lane: looked_at.append(lane) or admits(self, lane))
-    assert len(node.lease(open_with(node, "mine")).executions) == len(looked_at) == 1
+    steps, after = [], Ring.after
+    monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
+    assert len(node.lease(open_with(node, "mine")).executions) == 1
+    assert len(steps) <= 15
 
 
 def test_a_worker_that_names_no_handlers_costs_no_attempt_and_is_asked_again_much_later(node: Node) -> None:

@@ -28,8 +28,7 @@ from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
-from raftsched.store.queues import lane_keys, limit_rows
-from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
+from raftsched.store.queues import limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
@@ -37,6 +36,7 @@ from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.queue_stats import check_queue_stats
 from tests.unit.state.support.searches import check_index
 from tests.unit.state.support.stored_counts import check_stored_counts
+from tests.unit.state.support.stored_ready import stored_ready
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -408,19 +408,14 @@ class Node:
     def _check_ready(self, executions: dict[int, rows.ExecutionRow]) -> None:
         ready: list[int] = []
         counts: dict[str, int] = {}
-        ordinary = [(0, key, value) for key, value in self.table("ready")]
-        for run in mixed_ranges(self.machine.view().cursor(self.store.tables.mixed_runs)):
-            assert run.ready
-            ordinary += [(0, lane + keys.pack_id(execution), keys.pack_small_id(1)) for execution, lane in run.ready]
-        for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
-            first, count = keys.unpack_id(key[lane_keys.RANGE_FIRST]), keys.unpack_small_id(value[RANGE_COUNT])
-            for execution in range(first, first + count):
-                settings = self.machine.profile(executions[execution].profile)
-                own = executions[execution].suspicion
-                assert suspicion == (own if is_suspect(own) else 0)
-                assert key[4] == 255 - settings.priority
-                counts[settings.queue] = counts.get(settings.queue, 0) + 1
-                ready.append(execution)
+        for stored in stored_ready(self.machine.view()):
+            row = executions[stored.execution]
+            settings = self.machine.profile(row.profile)
+            assert stored.suspicion == (row.suspicion if is_suspect(row.suspicion) else 0)
+            assert stored.rank == 255 - settings.priority
+            counts[settings.queue] = counts.get(settings.queue, 0) + 1
+            ready.append(stored.execution)
+        assert sum(count for _, count in self.machine.lane_counts(list(self.machine.ready_by_queue))) == len(ready)
         assert sorted(ready) == [number for number, row in executions.items() if row.status == PENDING]
         assert {queue: count for queue, count in self.machine.ready_by_queue.items() if count} == counts
 

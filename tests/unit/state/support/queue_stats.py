@@ -5,8 +5,7 @@ from collections import Counter, defaultdict
 from raftsched.state.machine import Machine
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
-from raftsched.store.queues import lane_keys
-from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS, mixed_ranges
+from tests.unit.state.support.stored_ready import stored_ready
 
 
 def check_queue_stats(machine: Machine) -> None:
@@ -14,17 +13,10 @@ def check_queue_stats(machine: Machine) -> None:
     ready: Counter[str] = Counter()
     running: Counter[str] = Counter()
     times_ms = defaultdict(list)
-    suspects = [(key[1:], value) for key, value in view.cursor(view.tables.suspects)]
-    mixed = [
-        (run.priority, keys.pack_small_id(len(run.ready)) + keys.pack_id(run.ready_ms))
-        for run in mixed_ranges(view.cursor(view.tables.mixed_runs))
-    ]
-    for key, value in [*view.cursor(view.tables.ready), *suspects, *mixed]:
-        name = (
-            view.get(view.tables.interned, keys.interned_text(keys.QUEUE, lane_keys.lane_queue(key))) or b""
-        ).decode()
-        ready[name] += int.from_bytes(value[RANGE_COUNT])
-        times_ms[name].append(int.from_bytes(value[RANGE_READY_MS]))
+    for stored in stored_ready(view):
+        name = (view.get(view.tables.interned, keys.interned_text(keys.QUEUE, stored.queue)) or b"").decode()
+        ready[name] += 1
+        times_ms[name].append(stored.ready_ms)
     for _, value in view.cursor(view.tables.leases):
         for profile, count in rows.LeaseRow.unpack(value).profiles.items():
             running[get_profile(view, keys.pack_small_id(profile)).queue] += count

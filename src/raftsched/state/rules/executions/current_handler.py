@@ -65,5 +65,5 @@ def reroute_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> N
         )
         if status == ExecutionState.PENDING:
             ready, execution = context.ready_for(execution_row[rows.EXECUTION_SUSPICION]), keys.unpack_id(execution_key)
-            ready.remove(own.lane, execution)
-            ready.add({present.lane: [execution]})
+            ready.remove(execution, own)
+            ready.add_each({execution: present})

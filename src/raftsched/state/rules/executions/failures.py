@@ -168,7 +168,7 @@ def lose(
     MAX_LOST_LEASES leases.
     """
     # The ids of the executions to make ready, by suspicion and then by lane.
-    ready: dict[int, dict[bytes, list[int]]] = {}
+    ready: dict[int, dict[int, Profile]] = {}
     written, values = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
@@ -198,11 +198,11 @@ def lose(
         )
         written.append(execution_key)
         values.append(value)
-        ready.setdefault(after, {}).setdefault(profile.lane, []).append(keys.unpack_id(execution_key))
+        ready.setdefault(after, {})[keys.unpack_id(execution_key)] = profile
     if written:
         context.executions.put_many(written, values)
-    for after, lanes in ready.items():
-        context.ready_for(after).add(lanes)
+    for after, profiles in ready.items():
+        context.ready_for(after).add_each(profiles)
 
 
 def without_late(

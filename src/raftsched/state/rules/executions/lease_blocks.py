@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 from itertools import filterfalse
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
@@ -28,7 +29,10 @@ def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
     context.queues.count_block(Flow.LEASED, columns.counts)
-    context.limits.acquire(profiles, context.now_ms)
+    if context.level >= levels.LEVEL_4:
+        context.limits.acquire(columns, context.now_ms)
+    else:
+        context.limits.acquire_by_profile(columns, profiles, context.now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
@@ -75,7 +79,7 @@ def end(context: ApplyContext, ended: ExecutionBatch) -> None:
 
 
 def _release_limits(context: ApplyContext, ended: ExecutionBatch) -> None:
-    context.limits_eased(context.limits.release(count_by_profile(ended)))
+    context.limits_eased(context.limits.release(context.catalog.columns(ended["profile"])))
 
 
 def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> None:

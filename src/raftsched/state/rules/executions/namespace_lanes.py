@@ -3,6 +3,9 @@
 A lane is a FIFO subqueue of ready executions, and by default mixes namespaces. The split starts when the first
 restricted worker opens a session, so a cluster without such workers avoids the cost of more lanes. Executions that are
 ready at that time move to their new lanes in bounded steps. Lanes are split only from level 3 on.
+
+The ready queue of level 4 always separates namespaces, so nothing moves there. The split then only makes firing tell
+their lanes apart.
 """
 
 from raftsched.state.context import ApplyContext
@@ -18,7 +21,7 @@ def move_some(context: ApplyContext, limit: int) -> None:
     """Moves up to `limit` ready executions to the lanes of their namespaces, preserving when each became ready."""
     if not context.catalog.moves_lanes:
         return
-    for ready in (context.ready, *context.suspects.all_ready()):
+    for ready in [one.earlier for one in context.ready_queues()]:
         ready_ms = ready.take_without_namespace(limit)
         executions = sorted(ready_ms)
         execution_rows = context.executions.get_all([keys.pack_id(execution) for execution in executions])

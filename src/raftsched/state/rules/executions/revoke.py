@@ -34,7 +34,7 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
 def leave_ready(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Takes a PENDING execution out of its ready queue."""
     ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
-    ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, keys.unpack_id(execution_key))
+    ready.remove(keys.unpack_id(execution_key), context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]))
 
 
 def end_as_revoked(

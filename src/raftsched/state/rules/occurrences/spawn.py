@@ -6,6 +6,7 @@ the overlap policy; `overlap.start` does. `spawn_downstreams` is the fast path f
 
 from collections.abc import Iterable, Sequence
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules.executions.transitions import status
@@ -57,7 +58,7 @@ def spawn(
         ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
     job_table.put(context.writer, job_key, job_row)
-    context.ready.add({context.catalog.profile(profile).lane: [execution]})
+    context.ready.add_each({execution: context.catalog.profile(profile)})
     return execution_key, job_row
 
 
@@ -90,5 +91,8 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
     context.executions.append(batch)
     job_table.put_heads(context.writer, job_keys, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
-    context.ready.add_ranges(ranges)
+    if context.level >= levels.LEVEL_4:
+        context.ready.add(batch.ids, batch["profile"])
+    else:
+        context.ready.earlier.add_ranges(ranges)
     return zip(job_keys, range(first, first + len(met)), strict=True)

@@ -98,7 +98,7 @@ def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row
     number = keys.unpack_id(execution_key)
     if status == ExecutionState.PENDING:
         ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
-        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
+        ready.remove(number, context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]))
     elif status in (ExecutionState.FAILED, ExecutionState.SNOOZED):
         decoded = rows.ExecutionRow.unpack(execution_row)
         if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):

@@ -108,7 +108,7 @@ def test_a_restart_amid_split_blocks_changes_nothing(
     graphs = Graph(node)
     last = [graphs.create(DIAMOND, overlap=overlap)[-1] for overlap in OVERLAPS * 4]
     node.fire()
-    while (leased := node.lease(graphs.session)).executions or graphs.work() or node.table("ready"):
+    while (leased := node.lease(graphs.session)).executions or graphs.work() or node.table("ready_blocks"):
         node.ack(leased.token, leased.executions)
         node.machine.commit()
         node.reopen()

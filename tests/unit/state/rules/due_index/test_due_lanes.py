@@ -8,7 +8,7 @@ from raftsched.state.results import Fired
 from raftsched.state.scheduler import lanes
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.queues import lane_keys
-from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
+from tests.unit.state.support.machines import MINUTE_MS, QUEUE, START_MS, Node
 
 
 def fire_ahead(node: Node, *due_keys: bytes) -> Fired:
@@ -90,7 +90,7 @@ def test_a_lane_is_full_while_it_has_very_many_ready_executions(node: Node, monk
     node.create(2, due_ms=START_MS, tenant="a")
     node.fire()
     assert node.machine.has_full_lane
-    (full,) = {key[: lane_keys.LANE_BYTES] for key, _ in node.table("ready") if node.machine.ready_in(key[:21]) == 21}
+    (full,) = {lane for lane, _ in node.machine.lane_counts([QUEUE]) if node.machine.ready_in(lane) == 21}
     session = node.open_session()
     node.machine.commit()
     node.reopen()

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.results import Acknowledged, Leased, SessionOpened
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
@@ -13,8 +14,8 @@ from tests.unit.state.support.machines import LEASED, QUEUE, SUCCEEDED, Node, ac
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[Node]:
-    node = Node(tmp_path / "state")
+def node(tmp_path: Path, node_level: int) -> Iterator[Node]:
+    node = Node(tmp_path / "state", level=node_level)
     yield node
     node.check()
     other = replayed(node, tmp_path / "other", range(0, len(node.entries), 2))
@@ -53,6 +54,7 @@ def test_two_namespaces_share_a_queue_and_a_handler(node: Node, count: int, sett
 
 
 @pytest.mark.parametrize("count", [6, 60])
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
 def test_an_existing_backlog_moves_to_its_namespace_lanes_in_steps(node: Node, count: int) -> None:
     fire_alternating(node, count)
     shop = session_of(node, "shop")
@@ -70,6 +72,7 @@ def test_an_existing_backlog_moves_to_its_namespace_lanes_in_steps(node: Node, c
 
 
 @pytest.mark.parametrize("count", [6, 60])
+@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
 def test_a_backlog_keeps_its_age_and_is_not_counted_again_when_it_moves(node: Node, count: int) -> None:
     def figures() -> tuple[int, list[float]]:
         queues = node.machine.queues
@@ -85,6 +88,11 @@ def test_a_backlog_keeps_its_age_and_is_not_counted_again_when_it_moves(node: No
     node.machine.commit()
     node.reopen()
     assert figures()[0] == before[0]
+
+
+def test_the_first_restricted_worker_gets_an_existing_backlog_at_once(node: Node) -> None:
+    fire_alternating(node, 6)
+    assert namespaces(node, node.lease(session_of(node, "shop"))) == ["shop"] * 3
 
 
 def test_a_report_about_another_sessions_lease_is_stale(node: Node) -> None:

@@ -104,10 +104,10 @@ def test_a_limit_leaves_the_remaining_jobs_for_the_next_command(node: Node) -> N
 
 
 @on_usual_path
-def test_executions_of_one_command_form_one_range(node: Node) -> None:
+def test_executions_of_one_command_form_one_block(node: Node) -> None:
     node.create(300)
     node.fire()
-    assert len(node.table("ready")) == 1
+    assert len(node.table("ready_blocks")) == 1
     assert node.machine.ready_by_queue == {"default": 300}
 
 

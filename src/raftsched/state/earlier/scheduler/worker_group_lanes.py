@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import compress
 
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.earlier.scheduler.lanes import Lanes
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.scheduler.lanes import Lanes
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys

@@ -2,7 +2,7 @@
 
 Tenants are served round-robin, so one lease takes a few executions from each of very many lanes. With separate rows for
 each lane, the lease would change a row and dirty a page for nearly every execution. A mixed range is a run of
-consecutive execution ids with one bit each, so the lease only clears bits. store/queues/ready_rows.py has the layout.
+consecutive execution ids with one bit each, so the lease only clears bits. store/earlier/ready_rows.py has the layout.
 """
 
 from array import array
@@ -16,7 +16,8 @@ from itertools import islice
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.scheduler.queues import Queues
 from raftsched.store import keys
-from raftsched.store.queues import lane_keys, ready_rows
+from raftsched.store.earlier import ready_rows
+from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 # The most executions in mixed ranges. This bounds the memory (8 bytes each) and the time of a restart. Further

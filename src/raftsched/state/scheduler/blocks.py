@@ -1,0 +1,115 @@
+"""Stores the ready executions in appended blocks, and frees each block as its executions leave.
+
+store/queues/ready_blocks.py has the layout. Blocks are read only to rebuild the lanes when a node starts.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.scheduler.lanes import ENTRY
+from raftsched.state.scheduler.queues import Queues
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.queues.ready_blocks import BLOCK_HEAD, READY, BlockHead, Statuses, read_live
+from raftsched.store.writer import Writer
+
+# A block is rewritten when one in this many of its records is live, so that a few throttled executions do not keep a
+# large block stored.
+SPARSE = 16
+# A block's *handle*, which each of its executions keeps in memory, is these bits of its number.
+_HANDLE_MASK = (1 << 32) - 1
+# Bounds the temporary memory of a start.
+_LOADED_AT_ONCE = 100_000
+
+
+@dataclass(slots=True)
+class _Block:
+    head: BlockHead
+    # When its executions became ready, rounded down to a second as in the statistics.
+    second_ms: int
+    live: int
+
+
+class ReadyBlocks:
+    """The blocks of all ready queues. It also keeps the counts and ages in the statistics of queues up to date.
+
+    Invariant: between commands, each block has more live records than its `rewrite_at`, and each live record has one
+    entry in a lane.
+    """
+
+    def __init__(self, writer: Writer, queues: Queues) -> None:
+        self._writer = writer
+        self._table = writer.tables.ready_blocks
+        self._queues = queues
+        # By handle.
+        self._blocks: dict[int, _Block] = {}
+        # The handles of the blocks that `flush` must rewrite or delete.
+        self._sparse: set[int] = set()
+
+    def load(self, statuses: Statuses) -> Iterator[tuple[int, Records, Ints]]:
+        """Reads the blocks. Yields their live records in parts, as (suspicion, records, handle of each)."""
+        heads, records, places = read_live(self._writer, statuses)
+        queues = records["queue"][arrays.last_positions(places)].tolist()
+        if len(queues) != len(heads):
+            raise ImpossibleState("a block of the ready queue has no PENDING execution")
+        each = zip(heads, queues, np.bincount(places).tolist(), strict=True)
+        handles = arrays.ints([self._register(head, queue, live) for head, queue, live in each])
+        suspicions = arrays.ints([head.suspicion for head in heads])
+        for start in range(0, len(records), _LOADED_AT_ONCE):
+            part = places[start : start + _LOADED_AT_ONCE]
+            for suspicion, positions in arrays.positions_by_value(suspicions[part]):
+                yield suspicion, records.take(start + positions), handles[part[positions]]
+
+    def append(self, suspicion: int, queue: int, records: Records, ready_ms: int) -> int:
+        """Stores records of one queue as a new block, and returns its handle."""
+        cursor = self._writer.cursor(self._table)
+        number = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
+        while number & _HANDLE_MASK in self._blocks:
+            number += 1
+        head = BlockHead(number, ready_ms, len(records) // SPARSE, suspicion)
+        self._write(head, records)
+        return self._register(head, queue, len(records))
+
+    def _register(self, head: BlockHead, queue: int, live: int) -> int:
+        self._blocks[head.number & _HANDLE_MASK] = _Block(head, head.ready_ms // 1_000 * 1_000, live)
+        self._queues.add_ready(queue, head.ready_ms, live)
+        return head.number & _HANDLE_MASK
+
+    def release(self, queue: int, entries: bytes) -> None:
+        """Counts entries that have left the lanes of a queue.
+
+        By the end of the command, each of their executions must be in another state, or have been appended again.
+        """
+        ages: dict[int, int] = {}
+        for handle, count in Counter(np.frombuffer(entries, ENTRY)["block"].tolist()).items():
+            block = self._blocks[handle]
+            block.live -= count
+            ages[block.second_ms] = ages.get(block.second_ms, 0) + count
+            if block.live <= block.head.rewrite_at:
+                self._sparse.add(handle)
+        self._queues.remove_ready_by_age(queue, ages)
+
+    def flush(self, statuses: Statuses) -> None:
+        """Deletes the empty blocks and rewrites the sparse ones. Call it when a command has written its executions."""
+        for handle in sorted(self._sparse):
+            block = self._blocks[handle]
+            key = keys.pack_id(block.head.number)
+            if block.live:
+                (value,) = self._writer.get_all(self._table, [key])
+                records = np.frombuffer(value, READY, offset=BLOCK_HEAD.size)
+                is_pending = statuses(arrays.ints(records["execution"])) == int(ExecutionState.PENDING)
+                block.head = block.head._replace(rewrite_at=block.live // SPARSE)
+                self._write(block.head, records.compress(is_pending))
+            else:
+                self._writer.delete(self._table, key)
+                del self._blocks[handle]
+        self._sparse.clear()
+
+    def _write(self, head: BlockHead, records: Records) -> None:
+        value = BLOCK_HEAD.pack(head.ready_ms, head.rewrite_at, head.suspicion) + records.tobytes()
+        self._writer.put(self._table, keys.pack_id(head.number), value)

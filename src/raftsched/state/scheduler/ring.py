@@ -1,0 +1,61 @@
+"""A sorted set of numbers that is traversed in a circle: the members of a round-robin."""
+
+from bisect import bisect_left, bisect_right, insort
+
+# A chunk that grows beyond this is split, so that a change never moves more items.
+CHUNK = 2_048
+
+
+class Ring:
+    """Most rings have one chunk, `_last`, and no `_chunks` before it.
+
+    Invariant: the chunks together ascend, and only `_last` may be empty. `_bounds[i]` is at least every member of
+    `_chunks[i]`, and less than all later members.
+    """
+
+    __slots__ = ("_bounds", "_chunks", "_last", "size")
+
+    def __init__(self) -> None:
+        self._chunks: tuple[list[int], ...] = ()
+        self._bounds: tuple[int, ...] = ()
+        self._last: list[int] = []
+        self.size = 0
+
+    def __contains__(self, number: int) -> bool:
+        return self.size > 0 and self.after(number - 1) == number
+
+    def members(self) -> list[int]:
+        return [member for chunk in (*self._chunks, self._last) for member in chunk]
+
+    def after(self, position: int) -> int:
+        """Returns the lowest member above `position`, or else the lowest of all. The ring must not be empty."""
+        if not self._chunks:
+            return self._last[bisect_right(self._last, position) % self.size]
+        at = bisect_right(self._bounds, position)
+        for chunk in (*self._chunks[at : at + 2], self._last):
+            if chunk and position < chunk[-1]:
+                return chunk[bisect_right(chunk, position)]
+        return self._chunks[0][0]
+
+    def add(self, number: int) -> None:
+        """Adds a number that is not a member."""
+        self.size += 1
+        chunk = self._chunk_of(number) if self._chunks else self._last
+        insort(chunk, number)
+        if len(chunk) > CHUNK:
+            at, front = bisect_left(self._bounds, number), chunk[: CHUNK // 2]
+            del chunk[: CHUNK // 2]
+            self._chunks = (*self._chunks[:at], front, *self._chunks[at:])
+            self._bounds = (*self._bounds[:at], front[-1], *self._bounds[at:])
+
+    def remove(self, member: int) -> None:
+        self.size -= 1
+        chunk = self._chunk_of(member) if self._chunks else self._last
+        del chunk[bisect_left(chunk, member)]
+        if not chunk and chunk is not self._last:
+            at = bisect_left(self._bounds, member)
+            self._chunks = self._chunks[:at] + self._chunks[at + 1 :]
+            self._bounds = self._bounds[:at] + self._bounds[at + 1 :]
+
+    def _chunk_of(self, number: int) -> list[int]:
+        return self._last if number > self._bounds[-1] else self._chunks[bisect_left(self._bounds, number)]

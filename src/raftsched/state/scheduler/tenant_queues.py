@@ -1,0 +1,264 @@
+"""The ready executions of one priority of a queue, by tenant and lane, with an index of those that a lease may take.
+
+A tenant, a kind or a lane is *throttled* once a lease has found the limit of its tenant, handler or concurrency key
+exhausted. Later leases then do not visit it. Invariant: a lease skips only what it could not have taken anyway. So a
+replica that has just started, and has throttled nothing yet, grants the same leases.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.sums import add_count
+from raftsched.state.scheduler import lanes
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, SHORT_BYTES, Entries, Run
+from raftsched.state.scheduler.ring import Ring
+
+# If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes. The key may
+# admit one execution at a time, and all others would be throttled again after each.
+MOST_UNTHROTTLED_AT_ONCE = 8
+_CACHED_GROUPS = 1_000
+# Tenants that have gone are dropped from the kinds when they outnumber the present ones by this many.
+MOST_DEPARTED = 1_000
+
+
+@dataclass(slots=True, eq=False)
+class Kind:
+    """The lanes of all tenants with one handler, namespace and concurrency limit. A worker can run all or none."""
+
+    handler: str
+    namespace: str
+    handler_slot: int
+    # 0 if the lanes have no concurrency key.
+    concurrency_limit: int
+    # The number of executions, and how many of them are in a throttled lane or tenant queue.
+    count: int = 0
+    throttled_count: int = 0
+    # Every unthrottled tenant with an open lane of this kind is in one of these two, which may have other tenants too.
+    # Few leases need them, so they are sorted and corrected only on demand, by `TenantQueues.next_tenant_with`.
+    tenants: Ring = field(default_factory=Ring)
+    unsorted_tenants: set[int] = field(default_factory=set)
+
+
+class TenantQueue:
+    """The lanes of one tenant. A lane is *open* unless it is throttled for its concurrency key."""
+
+    __slots__ = ("is_throttled", "lanes", "open_counts", "open_lanes", "tenant")
+
+    def __init__(self, tenant: int) -> None:
+        self.tenant = tenant
+        # By lane id. No lane is empty.
+        self.lanes: dict[int, Entries] = {}
+        self.open_lanes = Ring()
+        # The number of executions in the open lanes, by kind. Holds no zeros. None until it is first throttled.
+        self.open_counts: dict[Kind, int] | None = None
+        self.is_throttled = False
+
+
+class TenantQueues:
+    """The core thread changes it. Other threads may read `tenants`, `kinds` and lanes, but iterate only over copies."""
+
+    def __init__(self, new_kind: Callable[[int], Kind], full: set[tuple[TenantQueue, int]]) -> None:
+        self._new_kind = new_kind
+        # The full lanes of the whole ready queue.
+        self._full = full
+        # By id. Both have only members with executions.
+        self.tenants: dict[int, TenantQueue] = {}
+        self.kinds: dict[int, Kind] = {}
+        # The tenants that have an open lane and are not throttled.
+        self.open_tenants = Ring()
+        self.throttled_kinds: set[Kind] = set()
+        # By lane id: the tenants whose lane with that id is throttled. No ring is empty.
+        self.throttled_lanes: dict[int, Ring] = {}
+        # The keys of `throttled_lanes` that may have capacity again, but have too many tenants to unthrottle at once.
+        self.eased_lanes: set[int] = set()
+        # Caches `foreign_kinds` until a kind comes or goes.
+        self._foreign: dict[HandlerSet, set[Kind]] = {}
+        # How many tenants have left `tenants` since `_forget_departed`.
+        self._departed = 0
+
+    def foreign_kinds(self, handlers: HandlerSet) -> set[Kind]:
+        """Returns the kinds that a worker with these handlers cannot run."""
+        if (found := self._foreign.get(handlers)) is None:
+            if len(self._foreign) >= _CACHED_GROUPS:
+                self._foreign.clear()
+            found = {kind for kind in self.kinds.values() if not handlers.takes(kind.handler, kind.namespace)}
+            self._foreign[handlers] = found
+        return found
+
+    def leasable(self, handlers: HandlerSet) -> int:
+        """Counts the unthrottled executions for these handlers. A lane in `eased_lanes` counts as one execution."""
+        barred = self.foreign_kinds(handlers) | self.throttled_kinds
+        count = sum([kind.count - kind.throttled_count for kind in self.kinds.values() if kind not in barred])
+        for lane in self.eased_lanes:
+            if self.kinds[lane >> KEY_BITS] not in barred:
+                count += self.throttled_lanes[lane].size
+        return count
+
+    def next_tenant_with(self, kind_id: int, position: int) -> int | None:
+        """Returns the next member of `open_tenants` after `position` that has an open lane of this kind."""
+        kind = self.kinds[kind_id]
+        while kind.unsorted_tenants:
+            if (tenant := kind.unsorted_tenants.pop()) not in kind.tenants:
+                kind.tenants.add(tenant)
+        while kind.tenants.size:
+            if (tenant := kind.tenants.after(position)) in self.open_tenants:
+                first = self.tenants[tenant].open_lanes.after((kind_id << KEY_BITS) - 1)
+                if first >> KEY_BITS == kind_id:
+                    return tenant
+            kind.tenants.remove(tenant)
+        return None
+
+    def _forget_departed(self) -> None:
+        self._departed = 0
+        for kind in self.kinds.values():
+            present = filter(self.tenants.__contains__, (*kind.unsorted_tenants, *kind.tenants.members()))
+            kind.tenants, kind.unsorted_tenants = Ring(), set(present)
+
+    # --- executions ---
+
+    def add(self, runs: Iterable[Run]) -> None:
+        tenants, kinds, throttled = self.tenants, self.kinds, self.throttled_lanes
+        long_bytes = min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
+        for tenant, lane, more in runs:
+            if (queue := tenants.get(tenant)) is None:
+                queue = tenants[tenant] = TenantQueue(tenant)
+            if (kind := kinds.get(lane >> KEY_BITS)) is None:
+                kind = kinds[lane >> KEY_BITS] = self._new_kind(lane >> KEY_BITS)
+                self._foreign.clear()
+            if (entries := queue.lanes.get(lane)) is None:
+                entries = more
+                self._open(queue, kind, lane)
+            elif entries[-ENTRY_BYTES:] < more:
+                entries += more
+            else:
+                entries = lanes.merged(entries, more)
+            if len(entries) >= long_bytes:
+                entries = bytearray(entries) if isinstance(entries, bytes) else entries
+                if len(entries) >= lanes.FULL * ENTRY_BYTES:
+                    self._full.add((queue, lane))
+            queue.lanes[lane] = entries
+            kind.count += (count := len(more) // ENTRY_BYTES)
+            if throttled and tenant in throttled.get(lane, ()):
+                kind.throttled_count += count
+            elif queue.open_counts is not None:
+                self._count_open(queue, kind, count)
+
+    def pop(self, queue: TenantQueue, kind: Kind, lane: int, most: int) -> Entries:
+        """Removes and returns up to `most` of the oldest entries of an open lane."""
+        entries, size = queue.lanes[lane], most * ENTRY_BYTES
+        taken = entries[:size]
+        if isinstance(entries, bytes):
+            entries = entries[size:]
+        else:
+            del entries[:size]
+        self._shrunk(queue, kind, lane, entries, len(taken) // ENTRY_BYTES)
+        return taken
+
+    def remove(self, tenant: int, lane: int, unwanted: bytes) -> bytes:
+        """Removes executions from any position of a lane, and returns their entries. Raises ImpossibleState."""
+        if (queue := self.tenants.get(tenant)) is None or lane not in queue.lanes:
+            raise ImpossibleState("an execution is PENDING but not in the ready queue")
+        if tenant in self.throttled_lanes.get(lane, ()):
+            self.unthrottle_lane(queue, lane)
+        left, removed = lanes.without(queue.lanes[lane], unwanted)
+        self._shrunk(queue, self.kinds[lane >> KEY_BITS], lane, left, len(removed) // ENTRY_BYTES)
+        return removed
+
+    def _shrunk(self, queue: TenantQueue, kind: Kind, lane: int, left: Entries, by: int) -> None:
+        """Stores what is left of an open lane, and drops the lane, its tenant queue and its kind if they are empty."""
+        kind.count -= by
+        if queue.open_counts is not None:
+            self._count_open(queue, kind, -by)
+        if self._full and len(left) < lanes.FULL * ENTRY_BYTES:
+            self._full.discard((queue, lane))
+        if left:
+            queue.lanes[lane] = left
+            return
+        del queue.lanes[lane]
+        self._close(queue, lane)
+        if not queue.lanes:
+            del self.tenants[queue.tenant]
+            self._departed += 1
+            if self._departed > len(self.tenants) + MOST_DEPARTED:
+                self._forget_departed()
+        if not kind.count:
+            del self.kinds[lane >> KEY_BITS]
+            self.throttled_kinds.discard(kind)
+            self._foreign.clear()
+
+    def _open(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+        if not queue.open_lanes.size and not queue.is_throttled:
+            self.open_tenants.add(queue.tenant)
+        queue.open_lanes.add(lane)
+        kind.unsorted_tenants.add(queue.tenant)
+
+    def _close(self, queue: TenantQueue, lane: int) -> None:
+        queue.open_lanes.remove(lane)
+        if not queue.open_lanes.size and not queue.is_throttled:
+            self.open_tenants.remove(queue.tenant)
+
+    # --- throttling ---
+
+    def _count_open(self, queue: TenantQueue, kind: Kind, by: int) -> None:
+        if queue.open_counts is not None:
+            add_count(queue.open_counts, kind, by)
+        if queue.is_throttled:
+            kind.throttled_count += by
+
+    def _open_counts(self, queue: TenantQueue) -> dict[Kind, int]:
+        if queue.open_counts is None:
+            queue.open_counts = {}
+            for lane in queue.open_lanes.members():
+                add_count(queue.open_counts, self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES)
+        return queue.open_counts
+
+    def throttle_tenant(self, queue: TenantQueue) -> None:
+        """Throttles a member of `open_tenants`."""
+        queue.is_throttled = True
+        self.open_tenants.remove(queue.tenant)
+        for kind, count in self._open_counts(queue).items():
+            kind.throttled_count += count
+
+    def unthrottle_tenant(self, tenant: int) -> None:
+        if (queue := self.tenants.get(tenant)) is None or not queue.is_throttled:
+            return
+        queue.is_throttled = False
+        if queue.open_lanes.size:
+            self.open_tenants.add(tenant)
+        for kind, count in self._open_counts(queue).items():
+            kind.throttled_count -= count
+            kind.unsorted_tenants.add(tenant)
+
+    def unthrottle_kind(self, kind: int) -> None:
+        if kind in self.kinds:
+            self.throttled_kinds.discard(self.kinds[kind])
+
+    def throttle_lane(self, queue: TenantQueue, lane: int) -> None:
+        self.throttled_lanes.setdefault(lane, Ring()).add(queue.tenant)
+        kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
+        self._close(queue, lane)
+        self._count_open(queue, kind, -count)
+        kind.throttled_count += count
+
+    def unthrottle_lane(self, queue: TenantQueue, lane: int) -> None:
+        waiting = self.throttled_lanes[lane]
+        waiting.remove(queue.tenant)
+        if not waiting.size:
+            del self.throttled_lanes[lane]
+            self.eased_lanes.discard(lane)
+        kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
+        self._open(queue, kind, lane)
+        self._count_open(queue, kind, count)
+        kind.throttled_count -= count
+
+    def ease_lanes(self, lane: int) -> None:
+        """Lets leases try the lanes of all tenants with this id again."""
+        if (waiting := self.throttled_lanes.get(lane)) is None:
+            return
+        if waiting.size > MOST_UNTHROTTLED_AT_ONCE:
+            self.eased_lanes.add(lane)
+            return
+        for tenant in waiting.members():
+            self.unthrottle_lane(self.tenants[tenant], lane)

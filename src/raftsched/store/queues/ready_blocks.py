@@ -1,0 +1,66 @@
+"""The layout of the ready queue from level 4 on: appended blocks of executions, and the round-robin cursors.
+
+    ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
+    ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u128
+
+A block lists the executions of one queue that became ready together. A lease does not change the block. Instead, a
+record is *live* only while its execution is PENDING and no block with a higher number lists it. When only `rewrite_at`
+records are live, the block is rewritten without the others, or deleted if none is.
+
+state/scheduler/cursors.py explains the cursors.
+"""
+
+import struct
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+
+from raftsched.model.handler_sets import DIGEST_BYTES
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import arrays, keys
+from raftsched.store.arrays import Ints, Records
+from raftsched.store.environment import Reads
+
+# Names are interned ids. `rank` is LOWEST_RANK minus the priority. Without a concurrency key, key and limit are 0.
+READY = np.dtype(
+    [
+        ("queue", ">u4"),
+        ("rank", "u1"),
+        ("tenant", ">u4"),
+        ("handler", ">u4"),
+        ("namespace", ">u4"),
+        ("concurrency_limit", ">u4"),
+        ("concurrency_key", ">u4"),
+        ("execution", ">i8"),
+    ]
+)
+LOWEST_RANK = 255
+BLOCK_HEAD = struct.Struct(">QIB")
+CURSOR_KEY = struct.Struct(f">BIB{DIGEST_BYTES}sq")
+CURSOR_BYTES = 16
+
+# Returns the state of each of these executions, with 0 for one that does not exist.
+Statuses = Callable[[Ints], Ints]
+
+
+class BlockHead(NamedTuple):
+    number: int
+    ready_ms: int
+    rewrite_at: int
+    suspicion: int
+
+
+def read_live(reader: Reads, statuses: Statuses) -> tuple[list[BlockHead], Records, Ints]:
+    """Returns all blocks, their live records in order of id, and the position of each record's block in the list."""
+    heads, sizes, joined = [], [], bytearray()
+    for key, value in reader.cursor(reader.tables.ready_blocks):
+        heads.append(BlockHead(keys.unpack_id(key), *BLOCK_HEAD.unpack_from(value)))
+        sizes.append((len(value) - BLOCK_HEAD.size) // READY.itemsize)
+        joined += value[BLOCK_HEAD.size :]
+    records = np.frombuffer(joined, READY, sum(sizes))
+    ids = arrays.ints(records["execution"])
+    live = arrays.last_positions(ids)
+    if len(live):
+        live = live[statuses(ids[live]) == ExecutionState.PENDING]
+    return heads, records.take(live), arrays.ints(sizes).cumsum().searchsorted(live, "right")
