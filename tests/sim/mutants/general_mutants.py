@@ -98,11 +98,11 @@ def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> Jo
     return result
 
 
-_take = due.take
+_take = due.take_arrays
 
 
 def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
-    """Replaces `due.take`, and takes jobs one second before they are due."""
+    """Replaces `due.take_arrays`, and takes jobs one second before they are due."""
     now_ms = context.now_ms
     context.now_ms += 1_000
     try:
@@ -335,7 +335,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "fires early",
         "the due time's check removed",
-        lambda: mock.patch.object(due, "take", _take_early),
+        lambda: mock.patch.object(due, "take_arrays", _take_early),
         "ms early",
         (),
     ),
