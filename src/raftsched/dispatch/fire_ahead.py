@@ -14,6 +14,7 @@ The scan skips two kinds of lanes, and leaves them to the ordinary Fire:
   soon fire anyway, and picking them from among the other rows would cost more than firing all rows in order.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 
 from raftsched.dispatch.ports import Clock, MachineViews
@@ -114,7 +115,7 @@ class FireAhead:
             scanned = self._machine.scan_due(shards, self._position, self._began_ms or 0, limit)
             picked += self._pick(scanned)
             left -= limit
-            self._restart_not_before_s += len(scanned.entries.jobs) * REST_PER_ROW_S
+            self._restart_not_before_s += len(scanned.lanes) * REST_PER_ROW_S
             self._position = scanned.following
         return picked
 
@@ -148,8 +149,8 @@ class FireAhead:
         """Returns the lanes that have at least DOMINANT_FRACTION of the rows sampled from the oldest due second."""
         oldest_ms = self._machine.next_due_ms(shards) or 0
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
-        counts = self._machine.scan_due(shards, b"", until_ms, FRONT_ROWS).counts()
-        least = DOMINANT_FRACTION * sum(counts.values())
+        counts = Counter(self._machine.scan_due(shards, b"", until_ms, FRONT_ROWS).lanes)
+        least = DOMINANT_FRACTION * counts.total()
         return {lane for lane, count in counts.items() if count >= least}
 
     def _begin(self, now_ms: int) -> None:
@@ -159,5 +160,5 @@ class FireAhead:
         self._position = spans.position_at(from_ms)
 
     def _pick(self, scanned: DueLanes) -> list[bytes]:
-        self._skipped.update(lane for lane in scanned.lanes if self._machine.ready_in(lane) >= FULL)
+        self._skipped |= self._machine.full_lanes().intersection(scanned.lanes)
         return scanned.keys_except(self._skipped)

@@ -34,6 +34,9 @@ class MachineViews(Protocol):
     def ready_in(self, lane: bytes) -> int:
         """Returns the number of ready executions in a lane."""
 
+    def full_lanes(self) -> set[bytes]:
+        """Returns the lanes that have at least `lanes.FULL` ready executions."""
+
     @property
     def has_full_lane(self) -> bool:
         """Whether any lane has a large backlog: at least FULL ready executions (state/scheduler/lanes.py)."""

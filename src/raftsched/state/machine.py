@@ -339,6 +339,10 @@ class Machine:
         """Returns the number of ready executions in a lane."""
         return self._context.ready.count(lane)
 
+    def full_lanes(self) -> set[bytes]:
+        """Returns the lanes that have at least `lanes.FULL` ready executions."""
+        return self._context.ready.full_lanes()
+
     @property
     def has_full_lane(self) -> bool:
         """Whether some lane has a backlog so large that due jobs of other lanes should fire ahead of that lane's."""

@@ -10,7 +10,6 @@ from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
-from raftsched.store import arrays
 from raftsched.store.due import spans
 from raftsched.store.meta import meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -87,7 +86,10 @@ class Views:
         return self.due_ms if shards else None
 
     def scan_due(self, _shards: Sequence[int], _start: bytes, _until_ms: int, _limit: int) -> DueLanes:
-        return DueLanes(spans.NO_ENTRIES, [], arrays.ints(()), None)
+        return DueLanes(spans.NO_ENTRIES, [], None)
+
+    def full_lanes(self) -> set[bytes]:
+        return set()
 
     def ready_in(self, _lane: bytes) -> int:
         return 0

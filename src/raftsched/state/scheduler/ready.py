@@ -240,6 +240,16 @@ class ReadyQueue:
         """Returns 0 if something can be leased now, else the result of `refill_ms`."""
         return 0 if self.leasable(queue, handlers) else self.refill_ms(queue, handlers)
 
+    def full_lanes(self) -> set[bytes]:
+        """Returns the lanes that have at least `lanes.FULL` ready executions."""
+        return {
+            self._key((queue, LOWEST_RANK - rank, own.tenant), lane)
+            for own, lane in self._full
+            for queue, priorities in self._queues.items()
+            for rank, ready in priorities.items()
+            if ready.tenants.get(own.tenant) is own
+        }
+
     @property
     def has_full_lane(self) -> bool:
         """Whether any lane has at least `lanes.FULL` ready executions."""

@@ -93,14 +93,13 @@ def _chunks(reader: Reads, shard: int, start: bytes, until_ms: int) -> Iterator[
     """Yields a shard's chunks, without the entries before the position `start`. The last may go beyond `until_ms`."""
     cursor = reader.cursor(reader.tables.due)
     first, end = keys.due_shard(shard) + start, keys.due_until(shard, until_ms)
-    if start and seek_back(cursor, first) and cursor.key() != first:
-        rest = _cut_at(spans.chunk_of(*cursor.item()), first)
-        if rest and rest < end:
+    # Unless `start` is the lowest position, it may lie within the preceding chunk.
+    has_row = (any(start) and seek_back(cursor, first)) or cursor.set_range(first)
+    while has_row and (key := cursor.key()) < end:
+        chunk = spans.chunk_of(key, cursor.value())
+        if rest := chunk if key >= first else _cut_at(chunk, first):
             yield rest
-    for key, value in cursor.iternext() if cursor.set_range(first) else ():
-        if key >= end:
-            return
-        yield spans.chunk_of(key, value)
+        has_row = cursor.next()
 
 
 def _from_key(chunk: bytes, key: bytes) -> bytes:

@@ -100,8 +100,11 @@ class DueIndex:
 
     def _heads_ms(self) -> list[int]:
         self.flush()
+        if not self._stale:
+            return self._first_ms
+        cursor = self._writer.cursor(self._table)
         while self._stale:
-            prefix, cursor = self._stale.pop(), self._writer.cursor(self._table)
+            prefix = self._stale.pop()
             has_rows = cursor.set_range(prefix) and cursor.key().startswith(prefix)
             self._first_ms[int.from_bytes(prefix)] = keys.due_ms_of(cursor.key()) if has_rows else NEVER_MS
         return self._first_ms

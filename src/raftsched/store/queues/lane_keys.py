@@ -25,6 +25,15 @@ LANE_PRIORITY = 4
 # The length of the prefix that consists of queue, priority and tenant.
 TENANT_QUEUE_BYTES = 9
 LANE_BYTES = 21
+# A lane as a NumPy record.
+LANE_FIELDS = [
+    ("queue", ">u4"),
+    ("rank", "u1"),
+    ("tenant", ">u4"),
+    ("handler", ">u4"),
+    ("concurrency_key", ">u4"),
+    ("limit_or_namespace", ">u4"),
+]
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
 NO_CONCURRENCY_KEY = bytes(4)
 RANGE_FIRST = slice(-ID_BYTES, None)

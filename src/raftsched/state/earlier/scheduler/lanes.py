@@ -46,7 +46,7 @@ class Lanes:
         # The number of ready executions by lane. Holds no zeros.
         self.counts: dict[bytes, int] = {}
         # The lanes that have at least FULL executions.
-        self._full: set[bytes] = set()
+        self.full: set[bytes] = set()
         # By tenant queue: the number of its non-empty lanes, including throttled ones. Holds no zeros.
         self.lane_counts: dict[bytes, int] = {}
         # By tenant queue: how many of those lanes have a concurrency key. Holds no zeros.
@@ -92,9 +92,9 @@ class Lanes:
             else:
                 total += by
             if count >= lanes.FULL:
-                self._full.add(lane)
+                self.full.add(lane)
             elif before >= lanes.FULL:
-                self._full.remove(lane)
+                self.full.remove(lane)
             if count:
                 counts[lane] = count
                 if before:
@@ -134,7 +134,7 @@ class Lanes:
     @property
     def has_full(self) -> bool:
         """Whether any lane has at least FULL executions."""
-        return bool(self._full)
+        return bool(self.full)
 
     def priorities(self, queue: bytes) -> Sequence[bytes]:
         """Returns the prefixes of a queue's priorities that have open lanes, highest priority first."""

@@ -110,6 +110,9 @@ class MigratingReadyQueue(ReadyQueue):
             return own_ms
         return min(filter(None, (own_ms, self.earlier.refill_ms(queue, handlers))), default=None)
 
+    def full_lanes(self) -> set[bytes]:
+        return super().full_lanes() | self.earlier.full_lanes()
+
     @property
     def has_full_lane(self) -> bool:
         return super().has_full_lane or self.earlier.has_full_lane

@@ -386,6 +386,9 @@ class ReadyLanes:
         cursor = self._cursors[priority]
         return limit_rows.TENANT_CURSOR.unpack(cursor)[0] if cursor else b""
 
+    def full_lanes(self) -> set[bytes]:
+        return set(self._lanes.full)
+
     @property
     def has_full_lane(self) -> bool:
         """Whether any lane has at least `lanes.FULL` ready executions."""

@@ -10,10 +10,11 @@ from dataclasses import dataclass
 import numpy as np
 
 from raftsched.state.context import ApplyContext
-from raftsched.store import arrays
 from raftsched.store.arrays import Ints
 from raftsched.store.due import reading, spans
 from raftsched.store.jobs import job_heads
+from raftsched.store.queues import lane_keys
+from raftsched.store.queues.ready_blocks import LOWEST_RANK
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,19 +22,13 @@ class DueLanes:
     """Entries of the due index in firing order, with their lanes."""
 
     entries: spans.Entries
-    # The distinct lanes, and for each entry the index of its lane.
     lanes: list[bytes]
-    lane_indexes: Ints
     # The position from which the scan continues; None if it has reached its end.
     following: bytes | None
 
-    def counts(self) -> dict[bytes, int]:
-        return dict(zip(self.lanes, np.bincount(self.lane_indexes).tolist(), strict=True))
-
     def keys_except(self, skipped: Collection[bytes]) -> list[bytes]:
         """Returns the keys of the entries that are in none of the `skipped` lanes."""
-        is_wanted = np.array([lane not in skipped for lane in self.lanes], np.bool_)
-        return self.entries.at(is_wanted[self.lane_indexes]).due_keys()
+        return self.entries.at(~np.fromiter(map(skipped.__contains__, self.lanes), np.bool_)).due_keys()
 
 
 def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: int, limit: int) -> DueLanes:
@@ -43,8 +38,16 @@ def scan(context: ApplyContext, shards: Sequence[int], start: bytes, until_ms: i
     profiles = job_heads.profiles_of(context.writer, found.jobs[:limit])
     # A retry can stay in the index after its job was deleted. Such entries are omitted.
     (present,) = profiles.nonzero()
-    distinct = arrays.distinct(profiles[present])
-    index_of: dict[bytes, int] = {}
-    indexes = [index_of.setdefault(one.lane, len(index_of)) for one in context.catalog.by_id(distinct.tolist())]
-    lane_indexes = arrays.ints(indexes)[distinct.searchsorted(profiles[present])]
-    return DueLanes(found.at(present), list(index_of), lane_indexes, following)
+    return DueLanes(found.at(present), _lanes_of(context, profiles[present]) if len(present) else [], following)
+
+
+def _lanes_of(context: ApplyContext, profiles: Ints) -> list[bytes]:
+    """Returns `Profile.lane` for each profile id, without decoding the profiles."""
+    columns, found = context.catalog.columns(profiles), np.empty(len(profiles), lane_keys.LANE_FIELDS)
+    for field in ("queue", "tenant", "handler", "concurrency_key"):
+        found[field] = columns[field]
+    found["rank"] = LOWEST_RANK - columns["priority"]
+    namespaces = columns["namespace"] if context.catalog.by_namespace else 0
+    found["limit_or_namespace"] = np.where(columns["concurrency_key"] != 0, columns["concurrency_limit"], namespaces)
+    lanes: list[bytes] = found.view(f"V{lane_keys.LANE_BYTES}").tolist()
+    return lanes

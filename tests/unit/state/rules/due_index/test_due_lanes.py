@@ -1,5 +1,7 @@
 """Firing specific due rows ahead of older rows, and the scan that reports the lanes of due rows."""
 
+from collections import Counter
+
 import pytest
 
 from raftsched.internal.v1 import command_pb2
@@ -63,15 +65,28 @@ def test_a_scan_reports_the_lanes_of_all_shards_in_firing_order(node: Node) -> N
     node.create(1, due_ms=START_MS + 20, tenant="b")
     whole = node.machine.scan_due(ALL_SHARDS, b"", START_MS + 10, 170)
     assert (whole.keys_except(()), whole.following) == (first + second, None)
-    lane_of = {count: lane for lane, count in whole.counts().items()}
-    assert whole.keys_except({lane_of[100]}) == second
+    assert whole.keys_except({whole.lanes[0]}) == second
     cut = node.machine.scan_due(ALL_SHARDS, b"", START_MS + 10, 104)
     assert cut.keys_except(()) == first + second[:4]
     assert cut.following is not None
     assert node.machine.scan_due(ALL_SHARDS, cut.following, START_MS + 10, 104).keys_except(()) == second[4:]
-    node.advance(10)
+
+
+@pytest.mark.parametrize("node_level", [3, 4])
+@pytest.mark.parametrize("by_namespace", [False, True])
+def test_a_scan_names_lanes_as_the_ready_queue_does(
+    node: Node, monkeypatch: pytest.MonkeyPatch, by_namespace: bool
+) -> None:
+    monkeypatch.setattr(lanes, "FULL", 70)
+    if by_namespace:
+        node.machine.catalog.split_lanes_by_namespace(moves_lanes=False)
+    node.create(70, tenant="a", priority=3)
+    node.create(2, tenant="a", handler="other", queue="other")
+    node.create(71, concurrency_key="db", concurrency_limit=5)
+    scanned = node.machine.scan_due(ALL_SHARDS, b"", START_MS, 200).lanes
     node.fire()
-    assert {lane: node.machine.ready_in(lane) for lane in whole.lanes} == whole.counts()
+    assert Counter(scanned) == dict(node.machine.lane_counts([QUEUE, "other"]))
+    assert node.machine.full_lanes() == {scanned[0], scanned[-1]}
 
 
 def test_a_lane_is_full_while_it_has_very_many_ready_executions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
