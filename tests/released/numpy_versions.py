@@ -37,7 +37,7 @@ def simulated_log(seed: int) -> Log:
         log.terms.append(machine.applied_term)
         states.append((machine.level, machine.digest.hex()))
 
-    settings = Settings(fault_s=40, replace_margin_ms=tick_loop.REPLACE_MARGIN_MS)
+    settings = Settings(fault_s=120, replace_margin_ms=tick_loop.REPLACE_MARGIN_MS)
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory, quiet_logs():
         simulation = Simulation(seed, Path(directory), settings)
         simulation.witness.on_new_entry = record

@@ -18,7 +18,7 @@ _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
 
 
 def _chunk_encoder() -> Callable[[object, int], Iterable[str]]:
-    """Returns the C encoder that `_ENCODER.encode` creates anew for each call, in half of a short call's time.
+    """Returns the C encoder that `_ENCODER.encode` creates for each call, in half of a short call's time.
 
     It keeps no state, so threads can share it, and a circular value raises RecursionError. Its interface is not
     documented, so an interpreter that lacks it or has changed its arguments gets the plain encoder.
