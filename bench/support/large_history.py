@@ -6,6 +6,8 @@ state machine's format, because firing and leasing 100 million of them would tak
 
 from pathlib import Path
 
+import numpy as np
+
 from bench.support.fill import BATCH, COMMIT_EVERY, Registry, profile
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
@@ -14,9 +16,8 @@ from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.results import Leased, SessionOpened
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns as execution_columns
-from raftsched.store.earlier.columns import Segment
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
@@ -98,14 +99,23 @@ class History(Registry):
         `first_before` is the previous day's first id, or 0.
         """
         now_ms, first = self.now_ms, self.context.state.executions + 1
-        head, lease = (0, 0, now_ms, 0, 1), (self.session, 1, now_ms)
-        row = rows.EXECUTION.pack(*head, now_ms, 0, 0, 0, 1, *lease, ExecutionState.SUCCEEDED, now_ms, now_ms)
-        like = execution_columns.of_row(first, row)
+        lease = {"attempt": 1, "session": self.session, "token": 1, "leased_ms": now_ms}
         for done in range(0, jobs, COMMIT_EVERY):
             count = min(COMMIT_EVERY, jobs - done)
-            previous = _column(first_before + done, count) if first_before else keys.NO_EXECUTION
-            batch = Segment(first + done, count, _column(1 + done, count), previous, like.heads, like.state, like.times)
-            self.context.executions.put_groups([batch])
+            zeros = np.zeros(count, np.int64)
+            fired = ExecutionBatch.new(
+                first + done,
+                job=arrays.id_range(1 + done, count),
+                previous=arrays.id_range(first_before + done, count) if first_before else zeros,
+                scheduled_for_ms=zeros + now_ms,
+                payload_bytes=zeros,
+                profile=zeros + 1,
+                fired_ms=now_ms,
+            )
+            self.context.executions.append(
+                fired.changed(tails={}, status=ExecutionState.SUCCEEDED, started_ms=now_ms, ended_ms=now_ms, **lease)
+            )
+            self.context.feed.changes.clear()
             self.context.state.executions += count
             self.machine.commit()
         return first
@@ -114,7 +124,3 @@ class History(Registry):
         writer, job_keys = self.context.writer, id_columns.pack_id_range(job, count)
         pairs = zip(job_table.get_all(writer, job_keys), id_columns.pack_id_range(execution, count), strict=True)
         job_table.put_heads(writer, job_keys, [rows.changed_job(row, last_execution=key) for row, key in pairs])
-
-
-def _column(first: int, count: int) -> bytes:
-    return id_columns.pack_ids(range(first, first + count))

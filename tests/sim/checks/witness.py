@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.node.engine import Engine
 from raftsched.raft.replica import Replica
@@ -18,8 +19,8 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.earlier import groups
-from raftsched.store.earlier.groups import Group
 from raftsched.store.environment import Store
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.meta import meta_rows
 from raftsched.store.writer import Writer
 from tests.sim.checks import dedup_watch
@@ -313,12 +314,12 @@ class Witness:
 
     # --- rows -------------------------------------------------------------------------------------------------------
 
-    def executions_written(self, machine: "SimMachine", segments: Sequence[Group]) -> None:
+    def executions_written(self, machine: "SimMachine", batch: ExecutionBatch) -> None:
         """Checks executions that are about to be written by the first node that applies an entry."""
         now_ms = machine._context.now_ms
-        numbers = groups.numbers(segments)
+        numbers = batch.execution_keys()
         before = dict(machine._context.executions.get_many(numbers))
-        for number, value in zip(numbers, groups.rows_of(segments), strict=True):
+        for number, value in batch.items():
             status, old = value[rows.EXECUTION_STATUS], before.get(number)
             execution = keys.unpack_id(number)
             self.feed.execution_written(machine._context.level, execution, old, value)
@@ -439,18 +440,29 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
 def _watch_executions(machine: SimMachine, witness: Witness) -> None:
     """Like `_watch_writes`, for the execution table. A rise of the cluster's level replaces that table's object."""
     executions = machine._context.executions
-    put_groups, delete = executions.put_groups, executions.delete
+    delete = executions.delete
 
-    def watched_put_groups(segments: Sequence[Group], **options: Any) -> None:
-        if machine.applied_index >= witness.applied_index:
-            witness.executions_written(machine, segments)
-        put_groups(segments, **options)
+    def watch(owner: object, name: str, batch_of: Callable[..., ExecutionBatch]) -> None:
+        original = getattr(owner, name)
+
+        def watched(*arguments: Any, **options: Any) -> None:
+            if machine.applied_index >= witness.applied_index:
+                witness.executions_written(machine, batch_of(*arguments))
+            original(*arguments, **options)
+
+        setattr(owner, name, watched)
 
     def watched_delete(numbers: list[bytes]) -> None:
         _show_removal(machine, witness, machine._context.tables.executions, numbers)
         delete(numbers)
 
-    executions.put_groups = watched_put_groups  # type: ignore[method-assign]
+    if machine._context.level < levels.LEVEL_4:
+        watch(executions.earlier, "put_groups", groups.as_batch)
+    else:
+        for name in ("append", "write"):
+            watch(executions, name, lambda batch, *_results: batch)
+        for name in ("add", "put"):
+            watch(executions, name, lambda key, row: ExecutionBatch.of_rows([key], [row]))
     executions.delete = watched_delete  # type: ignore[method-assign, assignment]
 
 
@@ -470,7 +482,9 @@ def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> No
         original = getattr(writer, name)
 
         def watched(to: object, numbers: list[bytes], original: Callable[..., None] = original) -> None:
-            _show_removal(machine, witness, to, list(numbers))
+            # `_watch_executions` reports the removal of executions. Their rows also go when they change their form.
+            if to is not writer.tables.executions:
+                _show_removal(machine, witness, to, list(numbers))
             original(to, numbers)
 
         setattr(writer, name, watched)

@@ -20,10 +20,10 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.dependencies import new_edges
 from raftsched.state.rules.due_index import due
+from raftsched.state.rules.executions import reports
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.scheduler import limits
-from raftsched.store import keys
-from raftsched.store.earlier import groups
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Ended
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings
@@ -77,17 +77,13 @@ def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogE
 # --- the state machine ----------------------------------------------------------------------------------------------
 
 
-def _apply_report_unfenced(
-    context: ApplyContext,
-    token: int,  # noqa: ARG001  that is the mutation
-    places: Any,
-    transition: Callable[[int, Any], bool],
-    stale: list[int],
-) -> None:
-    """Replaces `acknowledge._apply_report`, and accepts a report under any fencing token."""
-    for one in groups.segments(context.executions.gather(places.ids)):
-        if not transition(one.status, [one]):
-            stale += range(one.first, one.end)
+def _match_unfenced(context: ApplyContext, blocks: Any, *rules: Any, match: Any = reports.match) -> reports.Matched:
+    """Replaces `reports.match`, and accepts a report under any fencing token."""
+    forged = []
+    for execution_key in id_columns.split_ids(b"".join(block.executions for block in blocks)):
+        token = rows.number_at(context.executions.get(execution_key) or b"", rows.EXECUTION_TOKEN)
+        forged.append(command_pb2.LeasedBlock(token=token, executions=execution_key))
+    return match(context, forged, *rules)
 
 
 def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -227,7 +223,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "no fencing",
         "a fencing check removed",
-        lambda: mock.patch.object(acknowledge, "_apply_report", _apply_report_unfenced),
+        lambda: mock.patch.object(reports, "match", _match_unfenced),
         "under the made-up token",
         ("workers",),
     ),
@@ -309,7 +305,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "forgets results",
         "handlers' results are stored",
-        lambda: mock.patch.object(acknowledge, "_store_results"),
+        lambda: mock.patch.object(acknowledge, "_stored_results", return_value=[]),
         ("has the result",),
         (),
         fault_s=20.0,

@@ -113,8 +113,9 @@ class Executions(ExecutionReader):
 
     def add(self, execution_key: bytes, execution_row: bytes) -> None:
         """Stages a new execution."""
+        self._events.execution(execution_row[rows.EXECUTION_STATUS], execution_key, execution_row)
         self._added[execution_key] = execution_row
-        self.put(execution_key, execution_row)
+        self._writer.written_rows += 1
 
     def put(self, execution_key: bytes, execution_row: bytes, *, same_state: bool = False) -> None:
         """Stages the new row of an existing execution, which keeps its result. With `same_state`, there is no event."""
