@@ -8,6 +8,7 @@ tenants and lanes that only another group can serve.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
 
 from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
 from raftsched.store.queues.ready_blocks import CURSOR_BYTES, CURSOR_KEY
@@ -66,15 +67,15 @@ class Cursors:
 
     def _write(self) -> None:
         writer, table = self._writer, self._writer.tables.ready_cursors
-        with writer.uncounted():
-            for (scope, group), owners in self._unwritten.items():
-                cursors = self.get(scope, group)
-                kept = sorted(filter(cursors.__contains__, owners))
-                writer.put_many(
-                    table,
-                    [CURSOR_KEY.pack(*scope, group, owner) for owner in kept],
-                    [cursors[owner].to_bytes(CURSOR_BYTES) for owner in kept],
-                )
-                for owner in owners.difference(kept):
-                    writer.delete(table, CURSOR_KEY.pack(*scope, group, owner))
+        values, removed = {}, []
+        for (scope, group), owners in self._unwritten.items():
+            cursors, key_of = self.get(scope, group), partial(CURSOR_KEY.pack, *scope, group)
+            for owner in sorted(owners):
+                if owner in cursors:
+                    values[key_of(owner)] = cursors[owner].to_bytes(CURSOR_BYTES)
+                else:
+                    removed.append(key_of(owner))
         self._unwritten.clear()
+        with writer.uncounted():
+            writer.put_many(table, list(values), list(values.values()))
+            writer.delete_many(table, [key for key, _ in writer.get_many(table, removed)])

@@ -266,10 +266,11 @@ class ReadyQueue:
         queue, rank, tenant, handler, key, last = lane_keys.unpack(lane)
         if (ready := self._queues.get(queue, {}).get(rank)) is None or (own := ready.tenants.get(tenant)) is None:
             return 0
-        size, slot = 0, handler_slot(handler)
-        for number, kind in ready.kinds.copy().items():
-            if kind.handler_slot == slot and last in (0, kind.concurrency_limit or lanes.unpack_kind(number)[1]):
-                size += len(own.lanes.get(number << KEY_BITS | key, b""))
+        size = 0
+        for kind in list(ready.kinds_by_handler.get(handler_slot(handler), ())):
+            _, namespace, limit = lanes.unpack_kind(kind)
+            if last in (0, limit or namespace):
+                size += len(own.lanes.get(kind << KEY_BITS | key, b""))
         return size // ENTRY_BYTES
 
     def handlers(self, queue: str) -> set[str]:

@@ -31,8 +31,8 @@ class Ring:
         """Returns the lowest member above `position`, or else the lowest of all. The ring must not be empty."""
         if not self._chunks:
             return self._last[bisect_right(self._last, position) % self.size]
-        at = bisect_right(self._bounds, position)
-        for chunk in (*self._chunks[at : at + 2], self._last):
+        for at in range(bisect_right(self._bounds, position), len(self._chunks) + 1):
+            chunk = self._chunks[at] if at < len(self._chunks) else self._last
             if chunk and position < chunk[-1]:
                 return chunk[bisect_right(chunk, position)]
         return self._chunks[0][0]
@@ -43,8 +43,9 @@ class Ring:
         chunk = self._chunk_of(number) if self._chunks else self._last
         insort(chunk, number)
         if len(chunk) > CHUNK:
-            at, front = bisect_left(self._bounds, number), chunk[: CHUNK // 2]
-            del chunk[: CHUNK // 2]
+            at, half = bisect_left(self._bounds, number), CHUNK // 2
+            front = chunk[:half]
+            del chunk[:half]
             self._chunks = (*self._chunks[:at], front, *self._chunks[at:])
             self._bounds = (*self._bounds[:at], front[-1], *self._bounds[at:])
 

@@ -57,7 +57,7 @@ class TenantQueue:
 
 
 class TenantQueues:
-    """The core thread changes it. Other threads may read `tenants`, `kinds` and lanes, but iterate only over copies."""
+    """The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies."""
 
     def __init__(self, new_kind: Callable[[int], Kind], full: set[tuple[TenantQueue, int]]) -> None:
         self._new_kind = new_kind
@@ -66,6 +66,8 @@ class TenantQueues:
         # By id. Both have only members with executions.
         self.tenants: dict[int, TenantQueue] = {}
         self.kinds: dict[int, Kind] = {}
+        # The keys of `kinds` by the slot of their handler. No set is empty.
+        self.kinds_by_handler: dict[int, set[int]] = {}
         # The tenants that have an open lane and are not throttled.
         self.open_tenants = Ring()
         self.throttled_kinds: set[Kind] = set()
@@ -126,6 +128,7 @@ class TenantQueues:
                 queue = tenants[tenant] = TenantQueue(tenant)
             if (kind := kinds.get(lane >> KEY_BITS)) is None:
                 kind = kinds[lane >> KEY_BITS] = self._new_kind(lane >> KEY_BITS)
+                self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(lane >> KEY_BITS)
                 self._foreign.clear()
             if (entries := queue.lanes.get(lane)) is None:
                 entries = more
@@ -184,9 +187,15 @@ class TenantQueues:
             if self._departed > len(self.tenants) + MOST_DEPARTED:
                 self._forget_departed()
         if not kind.count:
-            del self.kinds[lane >> KEY_BITS]
-            self.throttled_kinds.discard(kind)
-            self._foreign.clear()
+            self._forget_kind(lane >> KEY_BITS)
+
+    def _forget_kind(self, kind_id: int) -> None:
+        kind = self.kinds.pop(kind_id)
+        self.kinds_by_handler[kind.handler_slot].remove(kind_id)
+        if not self.kinds_by_handler[kind.handler_slot]:
+            del self.kinds_by_handler[kind.handler_slot]
+        self.throttled_kinds.discard(kind)
+        self._foreign.clear()
 
     def _open(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
         if not queue.open_lanes.size and not queue.is_throttled:
