@@ -39,7 +39,7 @@ class Turns:
         allowance: Allowance,
         wait: Callable[[int, Waiter], None],
     ) -> None:
-        """`foreign` has the kinds that the worker cannot run. `wait(slot, waiter)` is told what gets throttled."""
+        """`foreign` has the kinds that the worker cannot run. `wait(slot, waiter)` records what gets throttled."""
         self.rank = rank
         self._ready = ready
         # The kinds that this lease skips.
