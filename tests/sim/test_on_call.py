@@ -22,6 +22,6 @@ def test_a_lease_from_a_paused_queue_is_noticed(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_wrong_statistics_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Queues, "remove_ready", lambda *_: None)
+    monkeypatch.setattr(Queues, "remove_ready_by_age", lambda *_: None)
     with pytest.raises(Violation, match="the statistics of queues"):
         simulate(1, settings=Settings(plan=FaultPlan(("workers",))))
