@@ -60,8 +60,10 @@ def any_true(mask: Mask) -> bool:
 
 def run_starts(values: Ints) -> Ints:
     """Returns the position at which each run of equal values starts."""
+    if len(values) <= 1:
+        return np.zeros(len(values), np.int64)
     is_start = np.empty(len(values), np.bool_)
-    is_start[:1] = True
+    is_start[0] = True
     np.not_equal(values[1:], values[:-1], out=is_start[1:])
     return is_start.nonzero()[0]
 

@@ -1,5 +1,7 @@
 """Keeps the recently written executions in memory, so that a lease need not read a block for each of its executions."""
 
+import numpy as np
+
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
@@ -10,6 +12,7 @@ FEWEST_SLOTS, MOST_SLOTS = 1 << 16, 1 << 21
 # Once tails of this size have been added, all executions with tails are evicted.
 MOST_TAIL_BYTES = 32 << 20
 _TAIL_OVERHEAD_BYTES = 120
+_FILTER_MASK = (1 << 20) - 1
 # A cache that is this many times as large as it should be shrinks, which empties it.
 _OVERSIZED = 32
 
@@ -24,6 +27,8 @@ class ExecutionCache:
         self._records = IdCache(RECORD, FEWEST_SLOTS)
         self._tails: dict[int, bytes] = {}
         self._added_tail_bytes = 0
+        # Set at the low bits of each id in `_tails`, and of some others. It saves most lookups in that dict.
+        self._may_have_tail = np.zeros(_FILTER_MASK + 1, np.bool_)
 
     def fit(self, backlog: int) -> None:
         """Sizes the cache for this many ready and leased executions."""
@@ -45,11 +50,15 @@ class ExecutionCache:
     def put(self, batch: ExecutionBatch) -> None:
         self._records.put(batch.ids, batch.records)
         self._forget_tails(batch.ids)
+        if not batch.tails:
+            return
         self._tails.update(batch.tails)
+        self._may_have_tail[arrays.ints(list(batch.tails)) & _FILTER_MASK] = True
         self._added_tail_bytes += sum(map(len, batch.tails.values())) + _TAIL_OVERHEAD_BYTES * len(batch.tails)
         if self._added_tail_bytes > MOST_TAIL_BYTES:
             self._records.forget(arrays.ints(list(self._tails)))
             self._tails, self._added_tail_bytes = {}, 0
+            self._may_have_tail.fill(False)
 
     def forget(self, ids: Ints) -> None:
         self._records.forget(ids)
@@ -60,4 +69,6 @@ class ExecutionCache:
             del self._tails[execution]
 
     def _with_tails(self, ids: Ints) -> list[int]:
-        return list(filter(self._tails.__contains__, ids.tolist())) if self._tails else []
+        if not self._tails:
+            return []
+        return list(filter(self._tails.__contains__, ids[self._may_have_tail[ids & _FILTER_MASK]].tolist()))

@@ -104,20 +104,21 @@ class IndexBuffer:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        # The batches that were written since the last flush, in order.
-        self._noted: list[ExecutionBatch] = []
+        # The ids, kinds and times of the batches that were written since the last flush, in order.
+        self._noted: list[tuple[Ints, Ints, Ints]] = []
 
     def note(self, changed: ExecutionBatch) -> None:
-        self._noted.append(changed)
-        self._writer.defer(self.write)
+        if changed:
+            self._noted.append((changed.ids, *_kinds_and_times_ms(changed)))
+            self._writer.defer(self.write)
 
     def write(self) -> None:
-        noted, self._noted = self._noted, []
-        if not (changes := ExecutionBatch.joined(noted)):
+        if not self._noted:
             return
-        kinds, times_ms = _kinds_and_times_ms(changes, noted)
-        order = changes.ids.argsort(kind="stable")
-        ids, times_ms = changes.ids[order], times_ms[order]
+        ids, kinds, times_ms = map(np.concatenate, zip(*self._noted, strict=True))
+        self._noted.clear()
+        order = ids.argsort(kind="stable")
+        ids, times_ms = ids[order], times_ms[order]
         starts = arrays.run_starts(ids >> SECTION_BITS)
         sections = ids[starts] >> SECTION_BITS
         earliest_ms, latest_ms = np.minimum.reduceat(times_ms, starts), np.maximum.reduceat(times_ms, starts)
@@ -128,20 +129,15 @@ class IndexBuffer:
             write_sections(self._writer, _bitmaps(sections, ids[last], kinds[order[last]]), spans_ms)
 
 
-def _kinds_and_times_ms(changes: ExecutionBatch, parts: Iterable[ExecutionBatch]) -> tuple[Ints, Ints]:
-    """Returns the kind (0: in no bitmap) and the `change_ms` of each record. `changes` are the joined `parts`."""
-    kinds, start = changes["status"], 0
-    kinds[kinds == _SUCCEEDED] = 0
-    times_ms = reduce(np.maximum, [changes[field] for field in ("fired_ms", "leased_ms", "started_ms", "ended_ms")])
-    for part in parts:
-        if part.tails:
-            statuses, with_tail = part["status"], part.has_tail.nonzero()[0]
-            kinds[start + with_tail] = statuses[with_tail]
-            for at in (statuses == _DEAD_LETTER).nonzero()[0].tolist():
-                execution_row = part.row(at)
-                kinds[start + at] = RESOLVED if is_resolved(execution_row) else _DEAD_LETTER
-                times_ms[start + at] = change_ms(execution_row)
-        start += len(part)
+def _kinds_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
+    """Returns the kind (0: in no bitmap) and the `change_ms` of each execution."""
+    kinds, statuses = batch["status"], batch.records["status"].tobytes()
+    times_ms = reduce(np.maximum, [batch[field] for field in ("fired_ms", "leased_ms", "started_ms", "ended_ms")])
+    if _SUCCEEDED in statuses:
+        kinds[(kinds == _SUCCEEDED) & ~batch.has_tail] = 0
+    for at in (kinds == _DEAD_LETTER).nonzero()[0].tolist() if _DEAD_LETTER in statuses else ():
+        execution_row = batch.row(at)
+        kinds[at], times_ms[at] = RESOLVED if is_resolved(execution_row) else _DEAD_LETTER, change_ms(execution_row)
     return kinds, times_ms
 
 
@@ -149,7 +145,7 @@ def _bitmaps(sections: Ints, ids: Ints, kinds: Ints) -> dict[int, dict[int, int]
     """Returns the bitmaps of distinct ids, by section and kind. `sections` are those of the ids, ascending."""
     places = sections.searchsorted(ids >> SECTION_BITS) * _SECTION + ids % _SECTION
     found: dict[int, dict[int, int]] = {section: {} for section in sections.tolist()}
-    for kind in set(kinds.tolist()):
+    for kind in np.bincount(kinds).nonzero()[0].tolist():
         flags = np.zeros(len(sections) * _SECTION, np.bool_)
         flags[places[kinds == kind]] = True
         packed = id_columns.split(np.packbits(flags, bitorder="little").tobytes(), _SECTION // 8)

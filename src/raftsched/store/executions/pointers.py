@@ -26,7 +26,7 @@ from raftsched.store.writer import Writer
 STATUS_BITS = 8
 # A full page, with LMDB's header, fits into 4 KiB.
 PAGE_IDS = 500
-ENTRIES_PER_PAGE = 16
+ENTRIES_PER_PAGE = 32
 # A checkpoint waits for at least this many entries, which share its fixed cost.
 FEWEST_ENTRIES = 512
 # A log that touches this many pages is not left to grow. That bounds the time of a checkpoint, and of reading the log.
@@ -84,16 +84,11 @@ class PointerReader:
 
     def in_pages(self, ids: Ints) -> Ints:
         """Returns the pointers as of the last checkpoint."""
-        _, pointers, places = self._read_pages(ids)
-        return pointers[places]
-
-    def _read_pages(self, ids: Ints) -> tuple[list[bytes], Ints, Ints]:
-        """Returns the keys of the pages of these ids, those pages as one array, and the position of each id in it."""
         of_each, offsets = np.divmod(ids, PAGE_IDS)
         pages = arrays.distinct(of_each)
-        page_keys = arrays.as_keys(pages)
-        joined = bytearray().join(map(_full, map(self._reads.cursor(self._table).get, page_keys)))
-        return page_keys, np.frombuffer(joined, _NUMBER), pages.searchsorted(of_each) * PAGE_IDS + offsets
+        joined = b"".join(map(_full, map(self._reads.cursor(self._table).get, arrays.as_keys(pages))))
+        found: Ints = np.frombuffer(joined, _NUMBER)[pages.searchsorted(of_each) * PAGE_IDS + offsets]
+        return found
 
     def ids_from(self, first: int) -> Iterator[Ints]:
         """Yields the existing ids from `first` on, a page at a time."""
@@ -164,19 +159,25 @@ class Pointers(PointerReader):
         return pointers
 
     def _exchange(self, ids: Ints, pointers: Ints) -> Ints:
-        """Writes the pointers of distinct ids into their pages, and returns the former ones."""
-        page_keys, joined, places = self._read_pages(ids)
-        former, joined[places] = joined[places], pointers
+        """Writes the pointers of ascending ids into their pages, and returns the former ones."""
         # The digest covers the change instead of the pages, which may be a hundred times as large.
         self._writer.note(self._table, _pack_pairs(ids, pointers))
-        for key, page in zip(page_keys, joined.reshape(-1, PAGE_IDS), strict=True):
-            if np.count_nonzero(page) > _MOST_PAIRS:
-                self._writer.put_noted(self._table, key, page.tobytes())
-            elif len(offsets := page.nonzero()[0]):
-                self._writer.put_noted(self._table, key, _pack_pairs(offsets, page[offsets]))
-            else:
-                self._writer.delete(self._table, key)
+        former = np.empty_like(pointers)
+        pages, offsets = np.divmod(ids, PAGE_IDS)
+        for start, stop in arrays.runs(pages):
+            key, places = keys.pack_id(pages.item(start)), offsets[start:stop]
+            page = np.frombuffer(bytearray(_full(self._writer.get(self._table, key))), _NUMBER)
+            former[start:stop], page[places] = page[places], pointers[start:stop]
+            self._put_page(key, page)
         return former
+
+    def _put_page(self, key: bytes, page: Ints) -> None:
+        if np.count_nonzero(page) > _MOST_PAIRS:
+            self._writer.put_noted(self._table, key, page.tobytes())
+        elif len(offsets := page.nonzero()[0]):
+            self._writer.put_noted(self._table, key, _pack_pairs(offsets, page[offsets]))
+        else:
+            self._writer.delete(self._table, key)
 
 
 def _pack_pairs(numbers: Ints, pointers: Ints) -> bytes:

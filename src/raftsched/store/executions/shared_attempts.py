@@ -1,4 +1,4 @@
-"""Stores the failed attempts of neighbouring executions in one row, to make mass failures cheap. From level 2 on.
+"""Stores the failed attempts of adjacent executions in one row, to make mass failures cheap. From level 2 on.
 
     shared_attempts: (first execution u64, token u64, _AS_BLOCK) -> length u16, an AttemptRow of that length with the
         common fields, then the executions as they were after the attempt (blocks.pack), all from one chunk

@@ -4,7 +4,7 @@
 
 A block has a row there only while it holds *garbage*: records of executions that have since changed or been deleted.
 The block is deleted with its last reference. If some executions stay, `compact` rewrites it without the garbage, so
-that they keep neither their neighbours' results nor their space.
+that they keep neither the results nor the space of the others.
 
 A record that an entry of the pointer log has replaced stays referenced until the checkpoint. Invariant: no entry of
 that log points to a block with garbage, because such a block is newer than the last checkpoint.
@@ -33,7 +33,7 @@ _BLOCK_COST = 64
 
 
 class Events(Protocol):
-    """Is told of every transition. An execution's event type is its new status. See state/memory/feed.py."""
+    """Is notified of every transition. An execution's event type is its new status. See state/memory/feed.py."""
 
     def execution(self, event_type: int, execution_key: bytes, execution_row: bytes) -> None: ...
 

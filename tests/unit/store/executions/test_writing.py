@@ -169,7 +169,7 @@ def test_the_cache_keeps_its_executions_when_it_grows_and_is_emptied_when_it_shr
     assert not held.find(batch.ids)[0]
 
 
-def test_a_survivor_keeps_neither_the_results_nor_the_space_of_its_neighbours(kept: Kept) -> None:
+def test_a_survivor_keeps_neither_the_results_nor_the_space_of_the_others(kept: Kept) -> None:
     kept.executions.append(kept.new(400))
     kept.succeed(list(kept.rows))
     survivor = min(one for one, result in kept.results.items() if 0 < len(result) + len(kept.rows[one]) - 87 < 20)

@@ -15,7 +15,7 @@ from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
 from raftsched.store.executions.batch import ExecutionBatch
 
-# The attempts of this many neighbouring executions share one row.
+# The attempts of this many adjacent executions share one row.
 _FEWEST_SHARED = 8
 
 

@@ -7,14 +7,14 @@ blocks alone.
 
 from collections import Counter
 from collections.abc import Mapping
-from itertools import filterfalse
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
-from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store import arrays, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.lease_rows import PackedLease
 
 
 def add(context: ApplyContext, session: int, leased: ExecutionBatch) -> None:
@@ -56,7 +56,8 @@ def of_session(context: ApplyContext, session: int) -> list[bytes]:
 
 def count_leased(context: ApplyContext, session: int) -> int:
     """Returns the number of executions in all of the session's blocks."""
-    return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
+    blocks = [rows.LeaseRow.unpack(_existing(context, key)) for key in of_session(context, session)]
+    return sum(len(block.executions) for block in blocks) // keys.ID_BYTES
 
 
 def remove(context: ApplyContext, key: bytes, executions: bytes) -> None:
@@ -84,22 +85,13 @@ def _release_limits(context: ApplyContext, ended: ExecutionBatch) -> None:
 
 def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> None:
     """Removes executions from one block. Deletes the block and its deadlines if it is then empty."""
-    block = _existing(context, key)
-    left = _without(block.executions, arrays.pack(ended.ids))
-    if len(block.executions) - len(left) != len(ended) * keys.ID_BYTES:
-        raise ImpossibleState("an execution is leased but not in its lease block")
+    block = PackedLease(_existing(context, key))
+    left = block.without(ended)
     context.state.leased -= len(ended)
     session, token = keys.unpack_pair(key)
     context.suspects.count_leased(session, ended.first("suspicion"), -len(ended))
     if left:
-        kept = dict(block.profiles)
-        for number, count in count_by_profile(ended).items():
-            if kept[number] > count:
-                kept[number] -= count
-            else:
-                del kept[number]
-        value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, kept).pack()
-        context.writer.put(context.tables.leases, key, value)
+        context.writer.put(context.tables.leases, key, left)
         return
     context.writer.delete(context.tables.leases, key)
     for timeout_ms in block.run_timeouts_ms:
@@ -108,9 +100,9 @@ def _remove_from(context: ApplyContext, key: bytes, ended: ExecutionBatch) -> No
         context.writer.delete(context.tables.deadlines, deadline)
 
 
-def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
-    """Returns a block that must exist, because an execution's row refers to it. Raises ImpossibleState otherwise."""
-    block = find(context, key)
+def _existing(context: ApplyContext, key: bytes) -> bytes:
+    """Returns a row that must exist, because an execution's row refers to it. Raises ImpossibleState otherwise."""
+    block = context.writer.get(context.tables.leases, key)
     if block is None:
         raise ImpossibleState("an execution is leased but its lease block is missing")
     return block
@@ -119,14 +111,3 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
 def count_by_profile(batch: ExecutionBatch) -> Mapping[int, int]:
     """Counts executions by the id of their profile, in order of first appearance."""
     return Counter(batch["profile"].tolist())
-
-
-def _without(column: bytes, gone: bytes) -> bytes:
-    if column == gone:
-        return b""
-    at = column.find(gone)
-    if at >= 0 and at % keys.ID_BYTES == 0:
-        return column[:at] + column[at + len(gone) :]
-    return id_columns.pack_ids(
-        [*filterfalse(set(id_columns.unpack_ids(gone)).__contains__, id_columns.unpack_ids(column))]
-    )

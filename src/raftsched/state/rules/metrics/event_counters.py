@@ -29,7 +29,7 @@ def leased(context: ApplyContext, taken: ExecutionBatch) -> None:
     """
     fresh = taken.where(taken["token"] == 0)
     columns = context.catalog.columns(fresh["profile"])
-    for traits, due_ms, count in _tally(columns, _due_ms(fresh, columns)):
+    for traits, due_ms, count in _count_pairs(columns, _due_ms(fresh, columns)):
         queue, wait_ms = traits.source.queue, max(0, context.now_ms - due_ms)
         context.job_metrics.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
         context.job_metrics.timings.waits.observe(queue, context.now_ms, wait_ms, count)
@@ -48,7 +48,7 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     return np.where(fresh.causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
-def _tally(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
+def _count_pairs(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
     """Yields (traits, value, number of executions) for each distinct pair. The values are times or durations."""
     distinct, numbers = list(columns.counts), itertools.count()
     # Times have 48 bits, and a command has fewer than 2 ** 15 executions, so this cannot overflow.
@@ -71,7 +71,9 @@ def attempts_ended(context: ApplyContext, ended: ExecutionBatch, outcome: int) -
 
 
 def _runs_ended(context: ApplyContext, ended: ExecutionBatch, outcome: str, started_ms: Ints) -> None:
-    for traits, length_ms, count in _tally(context.catalog.columns(ended["profile"]), ended["ended_ms"] - started_ms):
+    for traits, length_ms, count in _count_pairs(
+        context.catalog.columns(ended["profile"]), ended["ended_ms"] - started_ms
+    ):
         _finished(context, traits.source, outcome, length_ms, count)
 
 

@@ -1,4 +1,4 @@
-"""Tick commands remove what deleted executions have left in the blocks of their neighbours."""
+"""Tick commands remove what deleted executions have left in the blocks that they shared."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def run_timers(node: Node, for_ms: int) -> int:
     return ticks
 
 
-def test_an_execution_with_a_long_retention_does_not_keep_its_neighbours_results(node: Node) -> None:
+def test_an_execution_with_a_long_retention_does_not_keep_the_results_of_others(node: Node) -> None:
     (lasting,) = node.create(retention_age_ms=60 * MINUTE_MS)
     node.create(50)
     node.fire()

@@ -1,0 +1,41 @@
+"""Removes executions from a stored lease (rows.LeaseRow) by array operations, without decoding it."""
+
+import numpy as np
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.executions.batch import ExecutionBatch
+
+_PROFILE_COUNT = np.dtype([("profile", ">u4"), ("count", ">u4")])
+
+
+class PackedLease:
+    def __init__(self, value: bytes) -> None:
+        self.leased_ms: int
+        self.leased_ms, timeouts, profiles = rows.LEASE_HEAD.unpack_from(value)
+        counts_at = rows.LEASE_HEAD.size + keys.ID_BYTES * timeouts
+        ids_at = counts_at + _PROFILE_COUNT.itemsize * profiles
+        self.run_timeouts_ms = id_columns.unpack_ids(value[rows.LEASE_HEAD.size : counts_at])
+        self._counts, self._ids = value[counts_at:ids_at], value[ids_at:]
+
+    def without(self, ended: ExecutionBatch) -> bytes | None:
+        """Returns the row without these executions, or None if none is left. What is left keeps its order.
+
+        Raises ImpossibleState if one of them is not in the lease.
+        """
+        if self._ids == arrays.pack(ended.ids):
+            return None
+        ids, gone = arrays.unpack(self._ids), np.sort(ended.ids)
+        left = ids[gone.take(gone.searchsorted(ids), mode="clip") != ids]
+        if len(left) + len(gone) != len(ids):
+            raise ImpossibleState("an execution is leased but not in its lease block")
+        if not len(left):
+            return None
+        counts, gone = np.frombuffer(bytearray(self._counts), _PROFILE_COUNT), np.sort(ended["profile"])
+        profiles = arrays.ints(counts["profile"])
+        counts["count"] = remaining = counts["count"] - (
+            gone.searchsorted(profiles, "right") - gone.searchsorted(profiles)
+        )
+        counts = counts.compress(remaining > 0)
+        head = rows.LEASE_HEAD.pack(self.leased_ms, len(self.run_timeouts_ms), len(counts))
+        return head + id_columns.pack_ids(self.run_timeouts_ms) + counts.tobytes() + arrays.pack(left)
