@@ -87,6 +87,20 @@ async def test_only_progress_is_sent_after_a_success_or_without_keep_output(
         assert not notes_of(cluster, entries[1])
 
 
+async def test_a_task_can_keep_the_output_of_a_success() -> None:
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses)
+
+        @worker.task(name="talk", keep_success_output=True)
+        def talk() -> None:
+            print("done")
+
+        async with serving(worker):
+            (entry,) = cluster.add("talk", payload=b"{}")
+            await ended(cluster, entry)
+        assert [note.output for note in notes_of(cluster, entry, "ack")] == ["done\n"]
+
+
 async def test_a_record_is_captured_once_and_after_the_log_filters() -> None:
     def mask(record: logging.LogRecord) -> bool:
         record.msg = record.msg.replace("hunter2", "***")
