@@ -12,6 +12,8 @@ from dataclasses import dataclass
 
 # The worker prefetches about as many executions as its handlers finish in this time.
 _WINDOW_S = 0.5
+# How long `CreditPolicy.lower` lasts. Credit names no handler, so a longer time would starve the handlers that can run.
+_LOWERED_S = 1.0
 # A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
 # Such a worker saves up its free credit, and sends it in large *bulk grants*.
 _HIGH_THROUGHPUT_PER_SLOT = 4
@@ -40,6 +42,15 @@ class CreditPolicy:
         # (monotonic time, total of finished executions at that time), oldest first. Invariant: the deque is never
         # empty, and after `target` at most its first sample is older than the window.
         self._samples: deque[tuple[float, int]] = deque([(clock(), 0)])
+        # `_lowered` stands in for `concurrency` until the monotonic time `_lowered_until_s`.
+        self._lowered = concurrency
+        self._lowered_until_s = clock()
+
+    def lower(self, count: int, *, least: int) -> None:
+        """Counts `count` fewer slots, down to `least`. Calls add up, and all expire `_LOWERED_S` after the first."""
+        if (now_s := self._clock()) >= self._lowered_until_s:
+            self._lowered, self._lowered_until_s = self._concurrency, now_s + _LOWERED_S
+        self._lowered = min(self._concurrency, max(self._lowered - count, least))
 
     def reset(self, completed: int) -> None:
         """Forgets the recent throughput, so that the target grows again from `concurrency`."""
@@ -55,9 +66,10 @@ class CreditPolicy:
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
         recent = completed - samples[0][1]
+        slots = self._lowered if now_s < self._lowered_until_s else self._concurrency
         # `recent` is the number of executions that finished in the last _WINDOW_S. With slow handlers it is about 0, so
         # the target is just the concurrency, and the worker prefetches nothing.
-        return min(self._limit, max(self._concurrency + min(recent, self._concurrency), recent))
+        return min(self._limit, max(slots + min(recent, slots), recent))
 
 
 @dataclass(slots=True)

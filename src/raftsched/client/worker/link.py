@@ -109,6 +109,7 @@ class Link:
         self._handlers_changed_s = 0.0
         # The effective concurrency. If every handler needs a process, the process limit bounds it too.
         self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
+        self._processes = processes
         self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
         self._stalls = StallWatch(
             self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, release=self._release_unstarted
@@ -390,7 +391,7 @@ class Link:
 
     def _target(self) -> int:
         target = self._policy.target(self.pool.finished)
-        return target if self._stalls.may_prefetch else self._slots
+        return target if self._stalls.may_prefetch else min(target, self._slots)
 
     def _outstanding(self) -> int:
         return sum(stream.credit.outstanding for stream in self._streams if stream.usable)
@@ -526,6 +527,10 @@ class Link:
         """Releases all unstarted executions. The credit is lowered first, or they would come back to this worker."""
         if self.session is not None:
             self._policy.reset(self.pool.finished)
+            if backlog := self.pool.awaiting_process:
+                # Free slots are of no use to these executions. Keep enough credit for each process to get its next one.
+                self._policy.lower(backlog, least=self.pool.running + self._processes)
+            self.pool.skip_ramp()
             self._withdraw_credit()
             count = self.session.release_unstarted()
             logger.debug("released %d executions: no handler slot or process became free in time", count)

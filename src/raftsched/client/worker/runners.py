@@ -16,7 +16,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext
-from functools import partial
+from functools import cache, partial
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
@@ -42,6 +42,8 @@ _SLICE_MS = 5
 # The maximum number of runners started per event loop iteration. The number starts at 1, and doubles in each iteration
 # while work is waiting.
 _MAX_BURST = 64
+# Runners that skip that ramp (see `skip_ramp`) may together occupy the event loop for this long. The rest exit unused.
+_UNRAMPED_SLICE_S = 0.05
 # More waiting executions than this count as a backlog.
 _MIN_BACKLOG = 128
 # The maximum size of `RunnerPool._blockers`. The oldest entry is evicted first.
@@ -125,6 +127,8 @@ class RunnerPool:
         self._clock_checked_ms = 0
         # The number of runners that the next `_spawn` may start.
         self._burst = 1
+        # The number of runners that may still start regardless of `_burst`. `skip_ramp` sets it.
+        self._unramped = 0
         # Whether a call of `_spawn` is already scheduled for the next event loop iteration.
         self._spawn_soon = False
         self._watchdog = HandlerWatchdog(
@@ -147,6 +151,11 @@ class RunnerPool:
     def running(self) -> int:
         """The number of handlers that are running."""
         return sum(runner.current is not None for runner in self._runners)
+
+    @property
+    def awaiting_process(self) -> int:
+        """The number of executions that found a free slot, but no free process."""
+        return len(self._awaiting_process)
 
     def now_s(self) -> float:
         """Reads the monotonic clock by which run timeouts are measured. `raftsched.testing` overrides it."""
@@ -179,6 +188,13 @@ class RunnerPool:
         self._waiting.append(block)
         if not self._spawn_soon:
             self._spawn()
+
+    def skip_ramp(self) -> None:
+        """Lets the next executions fill the slots that are free now in one event loop iteration.
+
+        The ramp takes several iterations. Beside a handler that computes, that is longer than an execution may wait.
+        """
+        self._unramped = self._concurrency - self.running
 
     def drop(self, block: LeasedBlock, index: int) -> bool:
         """Drops an execution so that it never starts. Returns False if it has started or was already dropped."""
@@ -347,7 +363,14 @@ class RunnerPool:
         if free <= 0:
             # The next runner that finishes a handler or exits takes care of the waiting executions.
             return
-        if not self._yielding:
+        if self._unramped:
+            count = min(free, self._unramped, resumable + sum(block.count - block.next for block in self._waiting))
+            self._unramped -= count
+            # The first of these runners to run reads the clock for all.
+            burst_began_s = cache(self.now_s)
+            for _ in range(count):
+                self._begin_runner(burst_began_s)
+        elif not self._yielding:
             unstarted = resumable + sum(block.count - block.next for block in self._waiting)
             for _ in range(min(free, self._burst, unstarted)):
                 self._begin_runner()
@@ -356,11 +379,11 @@ class RunnerPool:
         asyncio.get_running_loop().call_soon(self._spawn)
         self._watchdog.start()
 
-    def _begin_runner(self) -> None:
+    def _begin_runner(self, burst_began_s: Callable[[], float] | None = None) -> None:
         runner = Runner()
         # Each runner gets its own copy, so that a handler's changes to context variables end with that runner.
         context = self._context.copy()
-        runner.task = asyncio.get_running_loop().create_task(self._run(runner), context=context)
+        runner.task = asyncio.get_running_loop().create_task(self._run(runner, burst_began_s), context=context)
         self._runners.add(runner)
         self._idle.clear()
         runner.task.add_done_callback(lambda _task: self._runner_ended(runner))
@@ -375,11 +398,13 @@ class RunnerPool:
         if task is not None and not task.cancelled() and (error := task.exception()) is not None:
             logger.error("a runner failed", exc_info=error)
 
-    async def _run(self, runner: Runner) -> None:
+    async def _run(self, runner: Runner, burst_began_s: Callable[[], float] | None) -> None:
         """Runs handlers until no execution is waiting, or the runner must be replaced (see the module's docstring).
 
         This loop is the worker's hot path.
         """
+        if burst_began_s is not None and burst_began_s() + _UNRAMPED_SLICE_S < self.now_s():
+            return
         waiting, awaiting_process, processes = self._waiting, self._awaiting_process, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()

@@ -71,3 +71,17 @@ def test_every_stream_without_credit_gets_a_bulk_grant_even_while_all_slots_are_
         for target in range(400, 5_000, 7):
             least = max(1, bulk_grant_size(target, slots=100, streams=streams))
             assert len(distribute(target - 100, [StreamCredit() for _ in range(streams)], least=least)) == streams
+
+
+def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() -> None:
+    clock = Clock()
+    policy = CreditPolicy(concurrency=100, limit=4096, clock=clock)
+    policy.lower(50, least=4)
+    assert policy.target(0) == 50
+    clock.now_s += 0.75
+    policy.lower(50, least=4)
+    assert policy.target(0) == 4
+    clock.now_s += 0.25
+    assert policy.target(0) == 100
+    policy.lower(1, least=200)
+    assert policy.target(0) == 100
