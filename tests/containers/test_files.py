@@ -41,6 +41,15 @@ def test_a_node_knows_every_variable_that_it_is_given() -> None:
         assert given["RAFTSCHED_CLUSTER_SECRET_FILE"]
 
 
+def test_nodes_listen_on_ipv6_too_unless_the_image_is_too_old() -> None:
+    image = dict(pair.split("=") for pair in instructions("ENV")[0].split())
+    for given in (compose_services()["node-1"]["environment"], variables(rendered({})["StatefulSet"])):
+        settings = image | given
+        assert (settings["RAFTSCHED_LISTEN"], settings["RAFTSCHED_HTTP_LISTEN"]) == ("[::]:7100", "[::]:8100")
+    old = variables(rendered({"image": {"tag": "0.3.0"}})["StatefulSet"])
+    assert old["RAFTSCHED_HTTP_LISTEN"] == "0.0.0.0:8100"
+
+
 def test_a_worker_gets_its_own_token_and_no_other_secret() -> None:
     volumes = pod(rendered(FULL)["Deployment"])["volumes"]
     keys = [item["key"] for volume in volumes if "secret" in volume for item in volume["secret"]["items"]]
