@@ -16,6 +16,8 @@ _WINDOW_S = 0.5
 # lease arrives, but at most for `_MAX_PAUSE_S`.
 _MIN_BURST = 16
 _MAX_PAUSE_S = 1.5
+# How long `CreditPolicy.lower` lasts. Credit names no handler, so a longer time would starve the handlers that can run.
+_LOWERED_S = 1.0
 # A worker counts as high-throughput when its target (see `CreditPolicy`) is at least this many executions per slot.
 # Such a worker saves up its free credit, and sends it in large *bulk grants*.
 _HIGH_THROUGHPUT_PER_SLOT = 4
@@ -54,6 +56,9 @@ class CreditPolicy:
         self._pause_began_s: float | None = None
         # The total of finished executions when the worker last had no work.
         self._completed_when_idle = 0
+        # `_lowered` stands in for `concurrency` until the monotonic time `_lowered_until_s`.
+        self._lowered = concurrency
+        self._lowered_until_s = clock()
 
     def idle(self, completed: int) -> None:
         """Records that no execution is waiting or running. It may be called repeatedly."""
@@ -72,6 +77,12 @@ class CreditPolicy:
     def _now_s(self) -> float:
         return self._clock() - self._paused_s - self._current_pause_s()
 
+    def lower(self, count: int, *, least: int) -> None:
+        """Counts `count` fewer slots, down to `least`. Calls add up, and all expire `_LOWERED_S` after the first."""
+        if (now_s := self._clock()) >= self._lowered_until_s:
+            self._lowered, self._lowered_until_s = self._concurrency, now_s + _LOWERED_S
+        self._lowered = min(self._concurrency, max(self._lowered - count, least))
+
     def reset(self, completed: int) -> None:
         """Forgets the recent throughput, so that the target grows again from `concurrency`."""
         self._samples = deque([(self._now_s(), completed)])
@@ -86,9 +97,10 @@ class CreditPolicy:
         while len(samples) > 1 and samples[1][0] <= now_s - _WINDOW_S:
             samples.popleft()
         recent = completed - samples[0][1]
+        slots = self._lowered if self._clock() < self._lowered_until_s else self._concurrency
         # `recent` is the number of executions that finished in the last _WINDOW_S. With slow handlers it is about 0, so
         # the target is just the concurrency, and the worker prefetches nothing.
-        return min(self._limit, max(self._concurrency + min(recent, self._concurrency), recent))
+        return min(self._limit, max(slots + min(recent, slots), recent))
 
 
 @dataclass(slots=True)

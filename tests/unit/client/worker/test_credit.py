@@ -94,3 +94,17 @@ def test_the_target_follows_the_handlers_speed_and_not_the_clusters(
             now_s += wait_s / 10
             policy.target(completed)
     assert policy.target(completed) == pytest.approx(expected, rel=0.03)
+
+
+def test_a_lowered_target_recovers_after_a_second_however_often_it_is_lowered() -> None:
+    clock = Clock()
+    policy = CreditPolicy(concurrency=100, limit=4096, clock=clock)
+    policy.lower(50, least=4)
+    assert policy.target(0) == 50
+    clock.now_s += 0.75
+    policy.lower(50, least=4)
+    assert policy.target(0) == 4
+    clock.now_s += 0.25
+    assert policy.target(0) == 100
+    policy.lower(1, least=200)
+    assert policy.target(0) == 100
