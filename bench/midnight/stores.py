@@ -3,12 +3,13 @@
 Each release fills its own store, so this file also runs in the environment of the previous release.
 """
 
+import gc
 import pickle
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
-from itertools import islice
 from pathlib import Path
 
 from bench.apply_hot_path import START_MS, Bench
@@ -16,7 +17,9 @@ from bench.midnight.load import TENANT_LIMITS, Load
 from raftsched.api.jobs import creation
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
-from raftsched.client.messages.convert import job_message, node_message
+from raftsched.client import JobSpec
+from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.convert import node_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.v1 import job_pb2, limit_pb2
@@ -24,20 +27,24 @@ from raftsched.version import VERSION
 
 # The due time in every store. The store's replicated clock stands at START_MS.
 DUE_MS = START_MS + 60_000
-_CREATED_AT_ONCE = 5_000
 convert_request = getattr(creation, "converted" if VERSION == "0.3.0" else "convert_request")
+
+
+def _requests(specs: Iterable[JobSpec]) -> Iterator[job_pb2.BatchCreateJobsRequest]:
+    batcher = Batcher("default")
+    yield from filter(None, map(batcher.add, specs))
+    yield batcher.batch
 
 
 def register(bench: Bench, load: Load) -> None:
     due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.machine.level
 
-    def apply(command: command_pb2.Command) -> None:
-        result = bench.apply("create", command, len(command.create_jobs.jobs))
+    def apply(command: command_pb2.Command, jobs: int = 1) -> None:
+        result = bench.apply("create", command, jobs)
         assert not isinstance(result, Rejected), result
 
-    specs = load.jobs(due_time)
-    while jobs := [job_message(spec, "default") for spec in islice(specs, _CREATED_AT_ONCE)]:
-        apply(convert_request(job_pb2.BatchCreateJobsRequest(jobs=jobs), START_MS, no_calendar, level=level))
+    for request in _requests(load.jobs(due_time)):
+        apply(convert_request(request, START_MS, no_calendar, level=level), len(request.jobs))
     for number, nodes in enumerate(load.workflows(due_time)):
         apply(create_workflow_command([node_message(node, "default") for node in nodes], f"flow-{number}", START_MS))
     for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
@@ -53,7 +60,7 @@ def filled_store(load: Load, cache: Path) -> Path:
     if not store.exists():
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as scratch:
-            filling = Bench(Path(scratch) / "store", 100_000)
+            filling = Bench(Path(scratch) / "store", 500_000)
             register(filling, load)
             filling.machine.close()
             (Path(scratch) / "store").rename(store)
@@ -67,4 +74,6 @@ def filled_store_of(python: str, load: Load, cache: Path) -> Path:
 
 
 if __name__ == "__main__":
+    # Nodes run with this threshold too.
+    gc.set_threshold(20_000)
     print(filled_store(pickle.load(sys.stdin.buffer), Path(sys.argv[1])))
