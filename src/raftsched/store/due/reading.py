@@ -64,7 +64,9 @@ def oldest(reader: Reads, shards: Iterable[int], start: bytes, until_ms: int, li
 
 def oldest_among(found: Records, until_ms: int, limit: int) -> arrays.Ints:
     """Returns the indexes of the spans that have the first `limit` entries due by `until_ms`, in firing order."""
-    order = spans.firing_order(found)[: np.count_nonzero(found["due_ms"] <= until_ms)]
+    if len(due := (arrays.ints(found["due_ms"]) <= until_ms).nonzero()[0]) <= 1:
+        return due
+    order = spans.firing_order(found)[: len(due)]
     return order[: arrays.ints(found["size"])[order].cumsum().searchsorted(limit) + 1]
 
 

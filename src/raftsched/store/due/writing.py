@@ -67,12 +67,14 @@ class DueIndex:
             self._removed.clear()
         if self._added:
             singles = np.array(sorted(key + kind + spans.ONE_ENTRY for key, kind in self._added.items()), PACKED)
-            self._insert(spans.pack(*spans.unpack(singles.view(SPAN))))
+            self._insert(spans.pack(*spans.unpack(singles.view(SPAN))) if len(singles) > 1 else singles)
             self._added.clear()
 
     def put_jobs(self, jobs: Sequence[int] | Ints, due_ms: Sequence[int] | Ints, kind: bytes) -> None:
         """Adds jobs, each at its time. Any order is valid, but ascending ids need the least space."""
-        if len(jobs):
+        if len(jobs) == 1:
+            self.put(keys.due(int(jobs[0]), int(due_ms[0])), kind)
+        elif len(jobs):
             self._put_many(arrays.ints(jobs), arrays.ints(due_ms), np.zeros(len(jobs), np.int64), kind)
 
     def put_retries(self, jobs: Ints, executions: Ints, due_ms: Ints) -> None:

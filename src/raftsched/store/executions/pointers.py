@@ -117,7 +117,7 @@ class Pointers(PointerReader):
         super().__init__(writer)
         self._writer = writer
         # The numbers of the pages for which the log has an entry.
-        self._logged_pages: set[int] = set((self._log.ids.values // PAGE_IDS).tolist())
+        self._logged_pages = set(_pages_of(self._log.ids.values))
 
     @property
     def log_entries(self) -> int:
@@ -136,7 +136,7 @@ class Pointers(PointerReader):
         log, table = self._log, self._writer.tables.pointer_log
         log.ids.extend(ids)
         log.pointers.extend(pointers)
-        self._logged_pages.update((ids // PAGE_IDS).tolist())
+        self._logged_pages.update(_pages_of(ids))
         cursor = self._writer.cursor(table)
         key, value = cursor.item() if cursor.last() else (keys.pack_id(0), b"")
         if len(value) >= _LOG_ROW_BYTES:
@@ -144,7 +144,7 @@ class Pointers(PointerReader):
         self._writer.put(table, key, value + _pack_pairs(ids, pointers))
 
     def delete(self, ids: Ints) -> Ints:
-        dropped = [] if self._logged_pages.isdisjoint((ids // PAGE_IDS).tolist()) else [self.checkpoint()]
+        dropped = [] if self._logged_pages.isdisjoint(_pages_of(ids)) else [self.checkpoint()]
         return np.concatenate((*dropped, self._exchange(ids, np.zeros_like(ids))))
 
     def checkpoint(self) -> Ints:
@@ -178,6 +178,13 @@ class Pointers(PointerReader):
             self._writer.put_noted(self._table, key, _pack_pairs(offsets, page[offsets]))
         else:
             self._writer.delete(self._table, key)
+
+
+def _pages_of(ids: Ints) -> list[int]:
+    """Returns the number of each page that has one of these ids, at least once."""
+    pages = ids // PAGE_IDS
+    found: list[int] = pages[arrays.run_starts(pages)].tolist()
+    return found
 
 
 def _pack_pairs(numbers: Ints, pointers: Ints) -> bytes:

@@ -126,7 +126,9 @@ def pack_ranges(ids: Ints) -> bytes:
         return id_columns.pack_ids((ids.item(), 1))
     # Within a range, an id and its position rise together.
     starts = arrays.run_starts(ids - arrays.id_range(0, len(ids)))
-    return id_columns.interleave(arrays.pack(ids[starts]), arrays.pack(np.diff(starts, append=len(ids))))
+    return id_columns.interleave(
+        arrays.pack(ids[starts]), arrays.pack(np.concatenate((starts[1:], [len(ids)])) - starts)
+    )
 
 
 def pack_row(time_ms: int, sections: Iterable[Section | MixedSection]) -> bytes:
@@ -169,7 +171,7 @@ def _narrowed(column: bytes) -> bytes:
     The result is the remaining width, then the first byte of every number, then the second byte of every number, and so
     on.
     """
-    if len(column) == keys.ID_BYTES:
+    if len(column) <= keys.ID_BYTES:
         digits = column.lstrip(b"\0")
         return bytes((len(digits),)) + digits
     zeros = bytes(len(column) // keys.ID_BYTES)

@@ -110,4 +110,6 @@ def _existing(context: ApplyContext, key: bytes) -> bytes:
 
 def count_by_profile(batch: ExecutionBatch) -> Mapping[int, int]:
     """Counts executions by the id of their profile, in order of first appearance."""
-    return Counter(batch["profile"].tolist())
+    profiles = batch["profile"]
+    is_uniform = arrays.all_true(profiles == profiles[:1])
+    return dict.fromkeys(profiles[:1].tolist(), len(batch)) if is_uniform else Counter(profiles.tolist())

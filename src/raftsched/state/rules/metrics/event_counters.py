@@ -45,7 +45,10 @@ def _due_ms(fresh: ExecutionBatch, columns: ProfileColumns) -> Ints:
     if any(traits.jitter_ms for traits in columns.counts):
         each = zip(columns.settings(), fresh["job"].tolist(), due_ms.tolist(), strict=True)
         due_ms = arrays.ints([profile.due_ms(job, tick_ms) for profile, job, tick_ms in each])
-    return np.where(fresh.causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
+    causes = fresh.causes
+    if not np.count_nonzero(causes) and not any(traits.depends for traits in columns.counts):
+        return due_ms
+    return np.where(causes | columns.each(lambda traits: traits.depends), fresh["fired_ms"], due_ms)
 
 
 def _count_pairs(columns: ProfileColumns, values: Ints) -> Iterator[tuple[Traits, int, int]]:
