@@ -7,14 +7,14 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import RECORD, ExecutionBatch
 from raftsched.store.id_cache import IdCache
 
-# The bounds on the number of slots, which take 95 bytes each.
-FEWEST_SLOTS, MOST_SLOTS = 1 << 16, 1 << 21
+# Numbers of slots, which take 95 bytes each: at the start, at most, and after the cache has shrunk.
+FIRST_SLOTS, MOST_SLOTS, KEPT_SLOTS = 1 << 7, 1 << 21, 1 << 16
 # Once tails of this size have been added, all executions with tails are evicted.
 MOST_TAIL_BYTES = 32 << 20
 _TAIL_OVERHEAD_BYTES = 120
-_FILTER_MASK = (1 << 20) - 1
-# A cache that is this many times as large as it should be shrinks, which empties it.
-_OVERSIZED = 32
+_FILTER_MASK = (1 << 18) - 1
+# A cache that is this many times as large as the backlog shrinks, which empties it.
+_OVERSIZED = 128
 
 
 class ExecutionCache:
@@ -24,7 +24,7 @@ class ExecutionCache:
     """
 
     def __init__(self) -> None:
-        self._records = IdCache(RECORD, FEWEST_SLOTS)
+        self._records = IdCache(RECORD, FIRST_SLOTS)
         self._tails: dict[int, bytes] = {}
         self._added_tail_bytes = 0
         # Set at the low bits of each id in `_tails`, and of some others. It saves most lookups in that dict.
@@ -32,9 +32,13 @@ class ExecutionCache:
 
     def fit(self, backlog: int) -> None:
         """Sizes the cache for this many ready and leased executions."""
-        wanted = 2 << backlog.bit_length()
-        size = min(max(wanted, FEWEST_SLOTS), MOST_SLOTS)
-        if size > self._records.size or (size < self._records.size and wanted * _OVERSIZED <= self._records.size):
+        if max(KEPT_SLOTS, backlog * _OVERSIZED) < self._records.size:
+            self._records.resize(KEPT_SLOTS)
+        self._grow(backlog)
+
+    def _grow(self, executions: int) -> None:
+        # The ids of a backlog have gaps, so there are at least two slots for each.
+        if (size := min(2 << executions.bit_length(), MOST_SLOTS)) > self._records.size:
             self._records.resize(size)
 
     def row(self, execution: int) -> bytes | None:
@@ -48,6 +52,7 @@ class ExecutionCache:
         return ExecutionBatch(ids, records, tails).where(is_cached), is_cached
 
     def put(self, batch: ExecutionBatch) -> None:
+        self._grow(len(batch))
         self._records.put(batch.ids, batch.records)
         self._forget_tails(batch.ids)
         if not batch.tails:

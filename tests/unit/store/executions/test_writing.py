@@ -154,17 +154,17 @@ def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     undisturbed = run(tmp_path / "one", seed, restart_share=0)
-    monkeypatch.setattr(cache, "FEWEST_SLOTS", 128)
+    monkeypatch.setattr(cache, "MOST_SLOTS", 128)
     monkeypatch.setattr(cache, "MOST_TAIL_BYTES", 20_000)
     assert run(tmp_path / "other", seed, restart_share=0.25) == undisturbed
 
 
 def test_the_cache_keeps_its_executions_when_it_grows_and_is_emptied_when_it_shrinks(kept: Kept) -> None:
-    kept.newest = 3 * cache.FEWEST_SLOTS - 50
+    kept.newest = 3 * cache.KEPT_SLOTS - 50
     batch, held = kept.new(100), kept.executions.cache
     held.put(batch)
-    held.fit(cache.FEWEST_SLOTS)
-    assert held.find(arrays.id_range(0, 4 * cache.FEWEST_SLOTS))[0].items() == batch.items()
+    held.fit(cache.KEPT_SLOTS)
+    assert held.find(arrays.id_range(0, 4 * cache.KEPT_SLOTS))[0].items() == batch.items()
     held.fit(0)
     assert not held.find(batch.ids)[0]
 
