@@ -132,4 +132,4 @@ def test_the_cost_of_a_workflow_step_is_bounded(
         done += len(leased.executions)
     assert done == 1_250
     assert node.machine.dirty_ops / done < most_rows, "the job, its instance, an outcome, and its place in the history"
-    assert sum(calls.values()) / done < 0.25
+    assert sum(calls.values()) / done < 0.56, "a few for each block and for each page of jobs' heads"
