@@ -39,6 +39,8 @@ _PAGE_BYTES = PAGE_IDS * _NUMBER.itemsize
 _MOST_PAIRS = PAGE_IDS // 4
 # Entries join the log's last row until it has this size, so that readers fetch few rows.
 _LOG_ROW_BYTES = 1_000
+# Bounds the temporary memory of a read. A start reads the pointers of a whole backlog, which may have a page each.
+_PAGES_AT_ONCE = 256
 
 
 class _Log:
@@ -86,6 +88,11 @@ class PointerReader:
         """Returns the pointers as of the last checkpoint."""
         of_each, offsets = np.divmod(ids, PAGE_IDS)
         pages = arrays.distinct(of_each)
+        if len(pages) > _PAGES_AT_ONCE:
+            pointers = np.empty_like(ids)
+            for _, positions in arrays.positions_by_value(pages.searchsorted(of_each) // _PAGES_AT_ONCE):
+                pointers[positions] = self.in_pages(ids[positions])
+            return pointers
         joined = b"".join(map(_full, map(self._reads.cursor(self._table).get, arrays.as_keys(pages))))
         found: Ints = np.frombuffer(joined, _NUMBER)[pages.searchsorted(of_each) * PAGE_IDS + offsets]
         return found
