@@ -6,6 +6,7 @@ store/queues/ready_blocks.py has the layout. Blocks are read only to rebuild the
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import islice
 
 import numpy as np
 
@@ -23,6 +24,9 @@ from raftsched.store.writer import Writer
 SPARSE = 16
 # A block's *handle*, which each of its executions keeps in memory, is these bits of its number.
 _HANDLE_MASK = (1 << 32) - 1
+# A block takes 400 bytes of memory, so executions that become ready one by one share blocks of up to this many records.
+# Only the newest few blocks are searched for one of their queue.
+_JOINED_RECORDS, _RECENT_BLOCKS = 60, 16
 # Bounds the temporary memory of a start.
 _LOADED_AT_ONCE = 100_000
 
@@ -30,6 +34,7 @@ _LOADED_AT_ONCE = 100_000
 @dataclass(slots=True)
 class _Block:
     head: BlockHead
+    queue: int
     # When its executions became ready, rounded down to a second as in the statistics.
     second_ms: int
     live: int
@@ -66,7 +71,9 @@ class ReadyBlocks:
                 yield suspicion, records.take(start + positions), handles[part[positions]]
 
     def append(self, suspicion: int, queue: int, records: Records, ready_ms: int) -> int:
-        """Stores records of one queue as a new block, and returns its handle."""
+        """Stores records of one queue, and returns the handle of their block."""
+        if (handle := self._join_recent(suspicion, queue, records, ready_ms)) is not None:
+            return handle
         cursor = self._writer.cursor(self._table)
         number = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
         while number & _HANDLE_MASK in self._blocks:
@@ -75,8 +82,28 @@ class ReadyBlocks:
         self._write(head, records)
         return self._register(head, queue, len(records))
 
+    def _join_recent(self, suspicion: int, queue: int, records: Records, ready_ms: int) -> int | None:
+        """Adds records to a small block of the same queue and second, and returns its handle; None if there is none."""
+        if len(records) >= _JOINED_RECORDS or not self._blocks:
+            return None
+        execution_keys = arrays.as_keys(records["execution"])
+        for key, value in islice(self._writer.cursor(self._table).iterprev(), _RECENT_BLOCKS):
+            block = self._blocks[handle := keys.unpack_id(key) & _HANDLE_MASK]
+            size = (len(value) - BLOCK_HEAD.size) // READY.itemsize
+            if block.second_ms != ready_ms // 1_000 * 1_000 or size > _JOINED_RECORDS:
+                break
+            if (block.queue, block.head.suspicion) == (queue, suspicion) and size + len(records) <= _JOINED_RECORDS:
+                self._writer.put(self._table, key, value + records.tobytes())
+                block.live += len(records)
+                self._queues.add_ready(queue, block.head.ready_ms, len(records))
+                return handle
+            # An execution's last record is the live one, so none may be added before a block that may list it.
+            if any(map(value.__contains__, execution_keys)):
+                break
+        return None
+
     def _register(self, head: BlockHead, queue: int, live: int) -> int:
-        self._blocks[head.number & _HANDLE_MASK] = _Block(head, head.ready_ms // 1_000 * 1_000, live)
+        self._blocks[head.number & _HANDLE_MASK] = _Block(head, queue, head.ready_ms // 1_000 * 1_000, live)
         self._queues.add_ready(queue, head.ready_ms, live)
         return head.number & _HANDLE_MASK
 

@@ -3,8 +3,8 @@
     ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
     ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u128
 
-A block lists the executions of one queue that became ready together. A lease does not change the block. Instead, a
-record is *live* only while its execution is PENDING and no block with a higher number lists it. When only `rewrite_at`
+A block lists the executions of one queue that became ready in one second. A lease does not change the block. Instead, a
+record is *live* only while its execution is PENDING and no later record, in any block, lists it. When only `rewrite_at`
 records are live, the block is rewritten without the others, or deleted if none is.
 
 state/scheduler/cursors.py explains the cursors.
