@@ -2,6 +2,7 @@
 
 Below level 4, all executions are in the earlier queue. From level 4 on nothing enters it, and each Tick moves a bounded
 part of it. No queue waits for that: a lease first moves the executions that the earlier scheduler would have given it.
+The two schedulers may choose different lanes, so a lease also moves the executions that it would otherwise overtake.
 """
 
 from collections import Counter
@@ -58,7 +59,26 @@ class MigratingReadyQueue(ReadyQueue):
         if self.earlier.has_any:
             chosen = self.earlier.select(queues, limit, self._stats.limits, self._stats.clock.now_ms, handlers)
             self._adopt(self.earlier.take_with_times(chosen))
-        return super().select(queues, limit, handlers)
+        while (selection := super().select(queues, limit, handlers)).parts and self.earlier.has_any:
+            batch = self._read(selection.ids_by_turn())
+            if not (overtaken := self._overtaken_lanes(batch)):
+                break
+            self.put_back(selection, batch["profile"])
+            self._adopt(self.earlier.take_oldest(overtaken))
+        return selection
+
+    def _overtaken_lanes(self, chosen: ExecutionBatch) -> dict[bytes, int]:
+        """Returns the lanes that have an older execution in `earlier` than a chosen one, with how many to move."""
+        by_lane: dict[bytes, list[int]] = {}
+        for execution, profile in zip(
+            chosen.ids.tolist(), self._catalog.by_id(chosen["profile"].tolist()), strict=True
+        ):
+            by_lane.setdefault(profile.lane, []).append(execution)
+        return {
+            lane: min(len(ids), unmoved)
+            for lane, ids in by_lane.items()
+            if (unmoved := self.earlier.count(lane)) and self.earlier.oldest(lane) < max(ids)
+        }
 
     def _adopt(self, ready_ms: Mapping[int, int]) -> None:
         if not ready_ms:

@@ -282,8 +282,18 @@ class ReadyLanes:
 
     def take_first_stored(self, limit: int) -> dict[int, int]:
         """Like `take_with_times`, for up to `limit` of the oldest executions of the lanes in the first stored rows."""
-        amounts = dict(sorted(Counter(islice(self._stored_lanes(), limit)).items()))
-        return self.take_with_times(Selection(self._front_reader(), Allocation(amounts, {}), {}))
+        return self.take_oldest(Counter(islice(self._stored_lanes(), limit)))
+
+    def take_oldest(self, amounts: Mapping[bytes, int]) -> dict[int, int]:
+        """Like `take_with_times`, for this many of the oldest executions of each lane."""
+        return self.take_with_times(Selection(self._front_reader(), Allocation(dict(sorted(amounts.items())), {}), {}))
+
+    def oldest(self, lane: bytes) -> int:
+        """Returns the lowest id in a lane, which must not be empty."""
+        firsts, cursor = list(self._mixed.of(lane)[:1]), self._writer.cursor(self._table)
+        if lane in self._in_ranges and cursor.set_range(self._head + lane):
+            firsts.append(int.from_bytes(cursor.key()[lane_keys.RANGE_FIRST]))
+        return min(firsts)
 
     def _stored_lanes(self) -> Iterator[bytes]:
         """Yields the lane of each stored execution."""
