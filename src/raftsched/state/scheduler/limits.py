@@ -86,6 +86,7 @@ class Limits:
         # By slot: the number of LEASED and RUNNING executions. Holds no zeros.
         self._leased: dict[int, int] = {}
         self.slots: Container[int] = self._limits
+        self.leased_by_slot: Mapping[int, int] = self._leased
         # By id: the weight of each tenant that has a row.
         self.weights: dict[int, int] = {}
         # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
@@ -252,18 +253,15 @@ class Allowance:
 
     def left(self, slot: int) -> int:
         """Returns how many more executions the limit of a queue, tenant or handler admits."""
-        if slot not in self._capacities:
+        if (capacity := self._capacities.get(slot)) is None:
             capacity = self._limits.capacity(slot, self._now_ms)
-            self._capacities[slot] = _UNLIMITED if capacity is None else capacity
-        return self._capacities[slot] - self.spent.get(slot, 0)
-
-    def of_tenant(self, tenant: int) -> int:
-        return self.left(_TENANT | tenant)
+            capacity = self._capacities[slot] = _UNLIMITED if capacity is None else capacity
+        return capacity - self.spent.get(slot, 0)
 
     def with_key(self, concurrency_key: int) -> int:
         """Returns how many executions with this key are leased, or taken by this lease."""
         slot = _KEY | concurrency_key
-        return self._limits.leased(slot) + self.spent.get(slot, 0)
+        return self._limits.leased_by_slot.get(slot, 0) + self.spent.get(slot, 0)
 
     def spend(self, slot: int, count: int) -> None:
         self.spent[slot] = self.spent.get(slot, 0) + count

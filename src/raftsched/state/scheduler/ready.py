@@ -17,7 +17,7 @@ from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.round_robin import Turns, take_by_priority
 from raftsched.state.scheduler.selection import Selection
-from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import ByKey, Kind, TenantQueue, TenantQueues
 from raftsched.state.scheduler.throttles import Throttles, Waiter
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
@@ -46,6 +46,7 @@ class ReadyQueue:
         # By queue id and rank. Between commands, none is empty.
         self._queues: dict[int, dict[int, TenantQueues]] = {}
         self._throttles = Throttles()
+        self._throttled_by_key: ByKey = {}
         # The lanes with at least `lanes.FULL` executions.
         self._full: set[tuple[TenantQueue, int]] = set()
         # The number of ready executions by queue name, which may be 0. Other threads must copy it before iterating it.
@@ -110,7 +111,7 @@ class ReadyQueue:
         for queue, rank, runs in lanes.divide(records, blocks):
             priorities = self._queues.setdefault(queue, {})
             if rank not in priorities:
-                priorities[rank] = TenantQueues(self._new_kind, self._full)
+                priorities[rank] = TenantQueues(self._new_kind, self._full, self._throttled_by_key)
             priorities[rank].add(runs)
 
     def _new_kind(self, kind: int) -> Kind:
@@ -206,11 +207,14 @@ class ReadyQueue:
         """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""
         records = lanes.records_of(selection.ids_by_turn(), self._catalog.columns(profiles))
         self._enter(records, selection.entries()["block"])
-        self._throttles.ease(selection.allowance.spent)
+        self.limits_eased(list(selection.allowance.spent))
 
     def limits_eased(self, slots: Sequence[int]) -> None:
         """Unthrottles what the limits at these slots (limits.py) have blocked. Call it when they may have capacity."""
         self._throttles.ease(slots)
+        for slot in filter(self._throttled_by_key.__contains__, slots):
+            for ready, lane in list(self._throttled_by_key[slot]):
+                ready.ease_lanes(lane)
 
     def unthrottle_refilled(self, now_ms: int) -> None:
         """Unthrottles everything whose rate limit has refilled by `now_ms`."""

@@ -1,6 +1,7 @@
 """A sorted set of numbers that is traversed in a circle: the members of a round-robin."""
 
 from bisect import bisect_left, bisect_right, insort
+from itertools import chain
 
 # A chunk that grows beyond this is split, so that a change never moves more items.
 CHUNK = 2_048
@@ -25,7 +26,7 @@ class Ring:
         return self.size > 0 and self.after(number - 1) == number
 
     def members(self) -> list[int]:
-        return [member for chunk in (*self._chunks, self._last) for member in chunk]
+        return [*chain(*self._chunks), *self._last] if self._chunks else self._last.copy()
 
     def after(self, position: int) -> int:
         """Returns the lowest member above `position`, or else the lowest of all. The ring must not be empty."""

@@ -39,7 +39,7 @@ class Turns:
         allowance: Allowance,
         wait: Callable[[int, Waiter], None],
     ) -> None:
-        """`foreign` has the kinds that the worker cannot run. `wait(slot, waiter)` records what gets throttled."""
+        """`foreign` has the kinds that the worker cannot run. `wait` records a throttled tenant or kind."""
         self.rank = rank
         self._ready = ready
         # The kinds that this lease skips.
@@ -67,12 +67,12 @@ class Turns:
                 served.clear()
             weight, used, asked = 1, 0, rounds if rounds < left else left
             if has_limit := tenant in weights:
-                weight = weights[tenant]
+                weight, slot = weights[tenant], tenant_slot(tenant)
                 used = self.used if tenant == self.last and self.used < weight else 0
-                asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.of_tenant(tenant))
+                asked = 1 if rounds == weight == 1 else min(rounds * weight - used, left, allowance.left(slot))
             got = self._pop(queue, kind, lane, 1) if asked == 1 else self._serve(turn, asked)
             if has_limit:
-                allowance.spend(tenant_slot(tenant), got)
+                allowance.spend(slot, got)
             self.last, self.used, served[tenant] = tenant, (used + got) % weight, weight
             left -= got
         return wanted - left
@@ -94,14 +94,17 @@ class Turns:
     def _pop(self, queue: TenantQueue, kind: Kind, lane: int, most: int) -> int:
         """Takes up to `most` executions from a lane whose limits admit at least one. Returns their number."""
         allowance = self._allowance
+        is_limited = kind.handler_slot in allowance.limited
         if most > 1:
-            most = min(most, len(queue.lanes[lane]) // ENTRY_BYTES, allowance.left(kind.handler_slot))
+            most = min(most, len(queue.lanes[lane]) // ENTRY_BYTES)
+            if is_limited:
+                most = min(most, allowance.left(kind.handler_slot))
             if kind.concurrency_limit:
                 most = min(most, kind.concurrency_limit - allowance.with_key(lane & KEY_MASK))
         if kind.concurrency_limit:
             allowance.spend(key_slot(lane & KEY_MASK), most)
             self._is_contended = True
-        if kind.handler_slot in allowance.limited:
+        if is_limited:
             allowance.spend(kind.handler_slot, most)
             self._is_contended = True
         self.taken.append(self._ready.pop(queue, kind, lane, most))
@@ -123,7 +126,7 @@ class Turns:
             if (tenant := self._next_unbarred(position) if skips else ready.open_tenants.after(position)) is None:
                 return None
             queue = ready.tenants[tenant]
-            if tenant in allowance.weights and not allowance.of_tenant(tenant):
+            if tenant in allowance.weights and not allowance.left(tenant_slot(tenant)):
                 ready.throttle_tenant(queue)
                 self._wait(tenant_slot(tenant), (ready.unthrottle_tenant, tenant))
             elif turn := self._next_lane(queue, self.last_lanes.get(tenant) or self._cursors.get(tenant, 0)):
@@ -150,7 +153,6 @@ class Turns:
                 self._wait(kind.handler_slot, (ready.unthrottle_kind, lane >> KEY_BITS))
             elif kind.concurrency_limit and kind.concurrency_limit <= allowance.with_key(lane & KEY_MASK):
                 ready.throttle_lane(queue, lane)
-                self._wait(key_slot(lane & KEY_MASK), (ready.ease_lanes, lane))
             else:
                 return queue, kind, lane
         return None
@@ -159,10 +161,9 @@ class Turns:
         """Unthrottles each of the eased lanes for the next tenant that may be able to use it."""
         ready = self._ready
         for lane in list(ready.eased_lanes):
-            kind, slot = ready.kinds[lane >> KEY_BITS], key_slot(lane & KEY_MASK)
+            kind = ready.kinds[lane >> KEY_BITS]
             if kind.concurrency_limit <= self._allowance.with_key(lane & KEY_MASK):
                 ready.eased_lanes.remove(lane)
-                self._wait(slot, (ready.ease_lanes, lane))
             while lane in ready.eased_lanes and kind not in self._barred:
                 queue = ready.tenants[ready.throttled_lanes[lane].after(position)]
                 ready.unthrottle_lane(queue, lane)

@@ -12,7 +12,8 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
-from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, SHORT_BYTES, Entries, Run
+from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Run
+from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 
 # If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes. The key may
@@ -56,11 +57,17 @@ class TenantQueue:
         self.is_throttled = False
 
 
+# The keys of `throttled_lanes` of all priorities of a ready queue, by the slot of their concurrency key. No set is
+# empty. Concurrency keys are many and have no rate, so they do without the timers of throttles.py.
+ByKey = dict[int, set[tuple["TenantQueues", int]]]
+
+
 class TenantQueues:
     """The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies."""
 
-    def __init__(self, new_kind: Callable[[int], Kind], full: set[tuple[TenantQueue, int]]) -> None:
+    def __init__(self, new_kind: Callable[[int], Kind], full: set[tuple[TenantQueue, int]], by_key: ByKey) -> None:
         self._new_kind = new_kind
+        self._by_key = by_key
         # The full lanes of the whole ready queue.
         self._full = full
         # By id. Both have only members with executions.
@@ -148,15 +155,22 @@ class TenantQueues:
             elif queue.open_counts is not None:
                 self._count_open(queue, kind, count)
 
-    def pop(self, queue: TenantQueue, kind: Kind, lane: int, most: int) -> Entries:
-        """Removes and returns up to `most` of the oldest entries of an open lane."""
-        entries, size = queue.lanes[lane], most * ENTRY_BYTES
+    def pop(self, queue: TenantQueue, kind: Kind, lane: int, count: int) -> Entries:
+        """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
+        entries, size = queue.lanes[lane], count * ENTRY_BYTES
+        kind.count -= count
+        if queue.open_counts is not None:
+            self._count_open(queue, kind, -count)
+        if self._full and len(entries) - size < lanes.FULL * ENTRY_BYTES:
+            self._full.discard((queue, lane))
+        if len(entries) == size:
+            self._drop(queue, kind, lane)
+            return entries
         taken = entries[:size]
         if isinstance(entries, bytes):
-            entries = entries[size:]
+            queue.lanes[lane] = entries[size:]
         else:
             del entries[:size]
-        self._shrunk(queue, kind, lane, entries, len(taken) // ENTRY_BYTES)
         return taken
 
     def remove(self, tenant: int, lane: int, unwanted: bytes) -> bytes:
@@ -165,20 +179,18 @@ class TenantQueues:
             raise ImpossibleState("an execution is PENDING but not in the ready queue")
         if tenant in self.throttled_lanes.get(lane, ()):
             self.unthrottle_lane(queue, lane)
-        left, removed = lanes.without(queue.lanes[lane], unwanted)
-        self._shrunk(queue, self.kinds[lane >> KEY_BITS], lane, left, len(removed) // ENTRY_BYTES)
+        queue.lanes[lane], removed = lanes.without(queue.lanes[lane], unwanted)
+        kind, count = self.kinds[lane >> KEY_BITS], len(removed) // ENTRY_BYTES
+        kind.count -= count
+        self._count_open(queue, kind, -count)
+        if len(queue.lanes[lane]) < lanes.FULL * ENTRY_BYTES:
+            self._full.discard((queue, lane))
+        if not queue.lanes[lane]:
+            self._drop(queue, kind, lane)
         return removed
 
-    def _shrunk(self, queue: TenantQueue, kind: Kind, lane: int, left: Entries, by: int) -> None:
-        """Stores what is left of an open lane, and drops the lane, its tenant queue and its kind if they are empty."""
-        kind.count -= by
-        if queue.open_counts is not None:
-            self._count_open(queue, kind, -by)
-        if self._full and len(left) < lanes.FULL * ENTRY_BYTES:
-            self._full.discard((queue, lane))
-        if left:
-            queue.lanes[lane] = left
-            return
+    def _drop(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+        """Drops an open lane that has run empty, and its tenant queue and its kind if they have no other."""
         del queue.lanes[lane]
         self._close(queue, lane)
         if not queue.lanes:
@@ -245,28 +257,33 @@ class TenantQueues:
             self.throttled_kinds.discard(self.kinds[kind])
 
     def throttle_lane(self, queue: TenantQueue, lane: int) -> None:
-        self.throttled_lanes.setdefault(lane, Ring()).add(queue.tenant)
+        if (waiting := self.throttled_lanes.get(lane)) is None:
+            waiting = self.throttled_lanes[lane] = Ring()
+            self._by_key.setdefault(key_slot(lane & KEY_MASK), set()).add((self, lane))
+        waiting.add(queue.tenant)
         kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
         self._close(queue, lane)
         self._count_open(queue, kind, -count)
         kind.throttled_count += count
 
     def unthrottle_lane(self, queue: TenantQueue, lane: int) -> None:
-        waiting = self.throttled_lanes[lane]
-        waiting.remove(queue.tenant)
-        if not waiting.size:
+        if (waiting := self.throttled_lanes[lane]).size > 1:
+            waiting.remove(queue.tenant)
+        else:
             del self.throttled_lanes[lane]
             self.eased_lanes.discard(lane)
+            with_key = self._by_key[slot := key_slot(lane & KEY_MASK)]
+            with_key.remove((self, lane))
+            if not with_key:
+                del self._by_key[slot]
         kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
         self._open(queue, kind, lane)
         self._count_open(queue, kind, count)
         kind.throttled_count -= count
 
     def ease_lanes(self, lane: int) -> None:
-        """Lets leases try the lanes of all tenants with this id again."""
-        if (waiting := self.throttled_lanes.get(lane)) is None:
-            return
-        if waiting.size > MOST_UNTHROTTLED_AT_ONCE:
+        """Lets leases try the throttled lanes of all tenants with this id again."""
+        if (waiting := self.throttled_lanes[lane]).size > MOST_UNTHROTTLED_AT_ONCE:
             self.eased_lanes.add(lane)
             return
         for tenant in waiting.members():

@@ -182,6 +182,15 @@ def test_a_tenant_does_not_catch_up_on_the_turns_that_it_was_throttled_for(node:
     assert Counter(settings_of(node, node.lease(session, 20), "tenant")) == {"a": 10, "b": 10}
 
 
+def test_a_cancelled_lane_no_longer_waits_for_its_concurrency_key(node: Node) -> None:
+    _, waiting = node.create(2, concurrency_key="k", concurrency_limit=1)
+    node.fire()
+    node.lease(node.open_session())
+    assert node.machine._context.ready._throttled_by_key
+    node.do(command_pb2.CancelJob(job=waiting))
+    assert not node.machine._context.ready._throttled_by_key
+
+
 def test_a_block_shrinks_to_what_still_waits_and_nothing_outlasts_it(node: Node) -> None:
     node.create(300, tenants=TENANTS)
     node.fire()
