@@ -215,10 +215,12 @@ def write_sections(writer: Writer, kinds: dict[int, dict[int, int]], times_ms: M
         writer.delete_many(table, emptied)
 
 
-@lru_cache(maxsize=256)
+# Each commit may touch every section of a backlog.
+@lru_cache(maxsize=4_096)
 def _kind_keys(section: int) -> tuple[bytes, ...]:
     return tuple(_KEY.pack(kind, section) for kind in KINDS)
 
 
+@lru_cache(maxsize=8_192)
 def _span_key(bits: int, execution: int) -> bytes:
     return _KEY.pack(_SPAN_TAG + bits, execution >> bits)
