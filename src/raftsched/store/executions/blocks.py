@@ -14,7 +14,7 @@ A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handl
 
 import struct
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import accumulate, count
 
 import numpy as np
@@ -90,7 +90,7 @@ class Block:
     """Reads a packed block. Its methods raise StoreCorrupt if it lacks the execution that they are asked for."""
 
     def __init__(self, value: bytes) -> None:
-        self._value = value
+        self.value = value
         self.count: int
         self.count, bitmap, self._tail_count, errors_bytes = _HEADER.unpack_from(value)
         self._varying, self._origins = _layout(bitmap)
@@ -106,19 +106,16 @@ class Block:
 
     @property
     def ids(self) -> Ints:
-        return arrays.unpack(self._value[_HEADER.size : self._template_at])
+        return arrays.unpack(self.value[_HEADER.size : self._template_at])
 
     def executions(self, positions: Ints) -> ExecutionBatch:
         """Returns the executions at these positions of `ids`."""
-        ids, value = self.ids[positions], self._value
+        ids, value = self.ids[positions], self.value
         records = bytearray(value[self._template_at : self._varying_at]) * len(ids)
         varying = np.frombuffer(value[self._varying_at : self._tails_at], np.uint8).reshape(self.count, -1)
         np.frombuffer(records, np.uint8).reshape(-1, _WIDTH)[:, self._varying] = varying[positions]
-        tails = {}
-        if self._tail_count:
-            wanted, errors = set(ids.tolist()), self._errors()
-            owners = enumerate(id_columns.unpack_ids(value[self._tails_at : self._extras_at]))
-            tails = {execution: self._tail(at, errors) for at, execution in owners if execution in wanted}
+        with_tails = filter(self._tail_positions.__contains__, ids.tolist()) if self._tail_count else ()
+        tails = {execution: self._tail(self._tail_positions[execution]) for execution in with_tails}
         return ExecutionBatch(ids, np.frombuffer(records, RECORD), tails)
 
     def positions(self, wanted: Ints) -> Ints:
@@ -136,33 +133,38 @@ class Block:
         return found
 
     def row(self, execution_key: bytes) -> bytes:
-        value, width = self._value, len(self._varying)
+        value, width = self.value, len(self._varying)
         own_at = self._varying_at + width * self.position(execution_key)
         source = value[self._template_at : self._varying_at] + value[own_at : own_at + width]
         # `translate` replaces each origin with the byte at that offset. Its table must have 256 bytes.
         record = self._origins.translate(source.ljust(256))
         tail = self._find(execution_key, self._tails_at, self._extras_at) if self._tail_count else None
-        return record if tail is None else record + self._tail(tail, self._errors())
+        return record if tail is None else record + self._tail(tail)
 
     def result(self, position: int) -> bytes:
         """Returns the stored result of the execution at this position."""
-        if self._results_at == len(self._value):
+        if self._results_at == len(self.value):
             return b""
-        ends = np.frombuffer(self._value, _RESULT_END, self.count, self._results_at)
+        ends = np.frombuffer(self.value, _RESULT_END, self.count, self._results_at)
         first_at = self._results_at + ends.nbytes
-        return self._value[first_at + (ends.item(position - 1) if position else 0) : first_at + ends.item(position)]
+        return self.value[first_at + (ends.item(position - 1) if position else 0) : first_at + ends.item(position)]
 
+    @cached_property
     def _errors(self) -> similar_texts.Texts:
-        return similar_texts.Texts(self._value[self._errors_at : self._results_at])
+        return similar_texts.Texts(self.value[self._errors_at : self._results_at])
 
-    def _tail(self, position: int, errors: similar_texts.Texts) -> bytes:
+    @cached_property
+    def _tail_positions(self) -> dict[int, int]:
+        return dict(zip(id_columns.unpack_ids(self.value[self._tails_at : self._extras_at]), count()))
+
+    def _tail(self, position: int) -> bytes:
         at = self._extras_at + _EXTRA_BYTES * position
-        return self._value[at : at + _EXTRA_BYTES] + errors.text(position)
+        return self.value[at : at + _EXTRA_BYTES] + self._errors.text(position)
 
     def _find(self, execution_key: bytes, start: int, stop: int) -> int | None:
         """Returns the position of an id in the column between these offsets."""
-        at = self._value.find(execution_key, start, stop)
+        at = self.value.find(execution_key, start, stop)
         # A match may straddle two ids.
         while at >= 0 and (at - start) % keys.ID_BYTES:
-            at = self._value.find(execution_key, at + 1, stop)
+            at = self.value.find(execution_key, at + 1, stop)
         return (at - start) // keys.ID_BYTES if at >= 0 else None

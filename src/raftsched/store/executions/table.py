@@ -108,7 +108,11 @@ class ExecutionReader:
         value = self._reads.get(self._reads.tables.execution_blocks, keys.pack_id(number))
         if value is None:
             raise StoreCorrupt(f"block {number} of the executions is missing")
-        return Block(value)
+        # Consecutive reads often need the same block. It is compared, because the writer may have changed it.
+        latest: Block | None = self._reads.shared.get(Block)
+        if latest is None or latest.value != value:
+            latest = self._reads.shared[Block] = Block(value)
+        return latest
 
 
 def in_order(parts: Sequence[ExecutionBatch], ids: Ints) -> tuple[ExecutionBatch, Mask]:

@@ -31,6 +31,8 @@ _WINDOW_COST = 15
 # The most links of a job's history that are followed to find where a scan starts.
 _LINKS_TRIED = 100
 _NO_IDS = arrays.ints(())
+# The namespace, the time of failure and the id of a dead letter.
+_DeadLetter = tuple[int, int, int]
 
 
 def newest_first(
@@ -88,11 +90,13 @@ def dead_letters(
     namespace = keys.unpack_small_id(namespace_key)
     after = min(after, (matcher.until_ms, 0)) if backwards else max(after, (matcher.since_ms, 0))
     start = keys.dead_letter(namespace, *after)
-    for key, _ in rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards):
-        owner, dead_ms, execution = keys.unpack_dead_letter(key)
+    entries = (
+        keys.unpack_dead_letter(key)
+        for key, _ in rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards)
+    )
+    for (owner, dead_ms, execution), execution_row in _with_rows(reader, entries):
         if owner != namespace or not matcher.overlaps(dead_ms, dead_ms):
             return
-        execution_row = reader.get(keys.pack_id(execution))
         if execution_row is None:
             raise StoreCorrupt(f"execution {execution} is in the index of dead letters, but its row is missing")
         matcher.cost += LOOKUP_COST
@@ -101,6 +105,15 @@ def dead_letters(
             yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
         elif matcher.cost >= STEP_COST:
             yield Step((dead_ms, execution), matcher.take_cost())
+
+
+def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes | None]]:
+    """Adds each dead letter's row. The rows are read in growing batches, since many scans end early."""
+    size = 1
+    while some := list(islice(entries, size)):
+        execution_keys = [keys.pack_id(execution) for _, _, execution in some]
+        yield from zip(some, map(dict(reader.get_many(execution_keys)).get, execution_keys), strict=True)
+        size = min(_WINDOW, 4 * size)
 
 
 def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
