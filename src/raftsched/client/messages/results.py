@@ -3,8 +3,8 @@
 import base64
 import inspect
 import json
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, ClassVar, cast
+from collections.abc import Callable, Sequence
+from typing import Any, ClassVar
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
@@ -14,24 +14,8 @@ MAX_RESULT_BYTES = 64 * 1024
 
 _BYTES = (bytes, bytearray, memoryview)
 _PLAIN_VALUES = (dict, list, int, float, bool)
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
-
-
-def _chunk_encoder() -> Callable[[object, int], Iterable[str]]:
-    """Returns the C encoder that `_ENCODER.encode` creates for each call, in half of a short call's time.
-
-    It keeps no state, so threads can share it, and a circular value raises RecursionError. Its interface is not
-    documented, so an interpreter that lacks it or has changed its arguments gets the plain encoder.
-    """
-    try:
-        make = json.encoder.c_make_encoder  # type: ignore[attr-defined]
-        made = make(None, _ENCODER.default, json.encoder.encode_basestring, None, ": ", ", ", False, False, False)
-    except (AttributeError, TypeError):
-        return lambda value, _indent: [_ENCODER.encode(value)]
-    return cast("Callable[[object, int], Iterable[str]]", made)
-
-
-_json_chunks = _chunk_encoder()
+# One shared encoder is faster, because `json.dumps` with options creates a new one for each call.
+_to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 class EncodedResult(bytes):
@@ -103,7 +87,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
         if type(result) not in _PLAIN_VALUES:
             reject_unevaluated(result, what)
         try:
-            encoded = JsonResult("".join(_json_chunks(result, 0)).encode(errors="replace"))
+            encoded = JsonResult(_to_json(result).encode(errors="replace"))
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
                 f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",
