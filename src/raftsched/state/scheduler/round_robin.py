@@ -200,8 +200,9 @@ def take_by_priority(
             asked = min(left, _HIGHEST_IN_A_ROW - lead)
         else:
             asked = left - (lead + left) // LOWER_PRIORITY_EVERY
-        got = highest.take(asked)
-        left, lead = left - got, lead + got
-        if got < asked:
+        # A priority that runs out stays the highest until all lower ones have had the turns that it owes them.
+        if got := highest.take(asked):
+            left, lead = left - got, lead + got if lower else lead
+        else:
             active.remove(highest)
     return wanted - left, {LAST: last, USED: min(lead, _HIGHEST_IN_A_ROW)}

@@ -63,6 +63,26 @@ def test_lower_priorities_share_their_tenth_round_robin(node: Node) -> None:
     assert Counter(leased)[9] == 54
 
 
+def test_lower_priorities_share_the_tenth_of_one_that_runs_out(node: Node) -> None:
+    for priority in (9, 5, 1):
+        node.create(180, priority=priority)
+    node.fire()
+    assert Counter(priorities(node, node.lease(node.open_session(), 205))) == {9: 180, 5: 10 + 5, 1: 10}
+
+
+def test_a_lower_priority_that_fills_each_lease_does_not_take_over_a_shared_limit(node: Node) -> None:
+    node.want(LimitStored, command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="h", concurrency=1))
+    node.create(10, priority=9)
+    node.create(10, priority=1)
+    node.create(200, priority=1, handler="unlimited")
+    node.fire()
+    session = node.open_session()
+    for _ in range(9):
+        leased = node.lease(session, 20)
+        assert Counter(priorities(node, leased)) == {9: 1, 1: 19}
+        node.ack(leased.token, leased.executions)
+
+
 def test_a_queue_with_one_priority_stores_no_priority_cursor(node: Node) -> None:
     node.create(50, priority=3)
     node.fire()
