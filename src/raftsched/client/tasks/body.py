@@ -8,7 +8,8 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from raftsched.client.transport.lazy import LazyAttribute, delaying_forks
+from raftsched.client.tasks.fork_guard import delays_forks
+from raftsched.client.transport.lazy import LazyAttribute
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.codec import Codec
@@ -27,17 +28,16 @@ class Body:
         self._call = function if by_name and _takes_names(function, self.signature) else self._call_positionally
 
     @LazyAttribute
+    @delays_forks
     def codec(self) -> "Codec":
         """The converter of the task's arguments and result to and from JSON.
 
         It is built lazily, because annotations may name classes that are defined later, and importing Pydantic takes
         0.1 s.
         """
-        # Pydantic imports more of its modules while the codec is built.
-        with delaying_forks():
-            from raftsched.client.tasks.codec import Codec
+        from raftsched.client.tasks.codec import Codec
 
-            return Codec(self.function, self.name)
+        return Codec(self.function, self.name)
 
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         return self.codec.have_equal_arguments(payload, other)

@@ -35,6 +35,7 @@ from raftsched.client.messages.results import (
 )
 from raftsched.client.messages.task_payloads import RepeatRules, TaskPayload
 from raftsched.client.tasks.differences import differences
+from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType, ValueChanged
 from raftsched.client.tasks.layout import Layout
 
@@ -79,6 +80,7 @@ class Codec:
         self._arguments = JsonType(arguments, f"an argument of {name}")
         self._may_return_none = _accepts_none(self._result)
 
+    @delays_forks
     def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> TaskPayload:
         """Returns the payload. Raises InvalidField for arguments that fail strict validation or would not arrive."""
         try:
@@ -104,6 +106,7 @@ class Codec:
             payload.rules = RepeatRules(set_paths=set_paths)
         return payload
 
+    @delays_forks
     def decode_arguments(self, payload: bytes) -> dict[str, Any]:
         """Returns the arguments by parameter name.
 
@@ -133,6 +136,7 @@ class Codec:
             call.apply_defaults()
         return not any(differences(calls[0].arguments, calls[1].arguments))
 
+    @delays_forks
     def encode_result(self, result: object) -> bytes | None:
         """Returns the result as JSON, or None for no result. Raises a permanent PlainFailure, such as WrongResult."""
         if result is None and self._may_return_none:
@@ -141,6 +145,7 @@ class Codec:
         is_bytes = self._result.is_base64(encoded)
         return encode_result(JsonBytesResult(encoded) if is_bytes else JsonResult(encoded), f"{self._name} returned")
 
+    @delays_forks
     def decode_result(self, result: bytes) -> Any:
         """Decodes a result. A plain handler in any language may have written it, as raw text or bytes.
 

@@ -116,6 +116,36 @@ def test_tasks_are_sent_on_both_sides_of_a_fork(forks: list[str]) -> None:
         assert {client.get(int(job_id), linearizable=True).handler for job_id in job_ids} == {"web.work"}
 
 
+def test_a_child_inherits_no_lock_from_a_thread_that_encodes_arguments() -> None:
+    Path("web.py").write_text("""if True:
+        import os, threading
+        from typing import Annotated
+        from pydantic import AfterValidator
+        from raftsched.client import Worker
+
+        app, lock = Worker(), threading.Lock()
+        locked, forking = threading.Event(), threading.Event()
+
+        def initialize(value):
+            with lock:
+                locked.set()
+                forking.wait()
+            return value
+
+        @app.task
+        def work(value: Annotated[int, AfterValidator(initialize)]): ...
+
+        os.register_at_fork(before=forking.set)
+        threading.Thread(target=work.prepare, args=[1]).start()
+        locked.wait()
+        if os.fork() == 0:
+            print("locked" if lock.locked() else "free", flush=True)
+            os._exit(0)
+        os.wait()
+    """)
+    assert run("web.py").stdout == "free\n"
+
+
 def test_a_child_sends_although_it_was_forked_during_the_imports_of_a_first_send() -> None:
     Path("web.py").write_text(f"""if True:
         import faulthandler, os, sys, threading
