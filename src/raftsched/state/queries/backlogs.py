@@ -5,7 +5,6 @@ therefore understate the backlog, so this module counts the due index too. It sa
 expensive count for a while.
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
 import numpy as np
@@ -17,8 +16,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Records
 from raftsched.store.due import reading, spans
 from raftsched.store.environment import View
-from raftsched.store.id_ranges import consecutive_keys
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_heads, job_table, profile_rows
 
 # No further shard is read after this many spans. Jobs with consecutive ids and the same due time share a span, so two
 # million such jobs need fewer spans than this.
@@ -123,24 +121,29 @@ class _UnfiredEstimate:
             if total := int(sizes[places].sum()):
                 sample = places[:: 1 + (total + _ROW_WORK * len(places)) // SAMPLE_WORK]
                 weight = total / int(sizes[sample].sum()) * keys.SHARDS / shards
-                self._add(spans.each(found.take(sample).tobytes()), weight)
+                self._add(found.take(sample), weight)
 
-    def _add(self, sample: Iterator[spans.Span], weight: float) -> None:
-        view = self._view
-        jobs: Counter[bytes] = Counter()
-        since_ms: dict[bytes, int] = {}
-        for span in sample:
-            self.work += _ROW_WORK + span.size
-            # The job may be missing, because a deleted job's retry can still be in the due index.
-            if job_rows := job_table.get_many(view, consecutive_keys(keys.pack_id(span.job), span.size)):
-                profiles = [job_row[rows.JOB_PROFILE] for _, job_row in job_rows]
-                jobs.update(profiles)
-                # A job that was created with a time long past has been waiting only since its creation.
-                began_ms = max(span.due_ms, rows.number_at(job_rows[0][1], rows.JOB_CREATED_MS))
-                since_ms.update({one: min(began_ms, since_ms.get(one, began_ms)) for one in set(profiles)})
-        for profile, count in jobs.items():
-            self.work += _ROW_WORK
-            name = get_profile(view, profile).queue
-            self.unfired[name] = self.unfired.get(name, 0) + count * weight
+    def _add(self, sample: Records, weight: float) -> None:
+        entries = spans.unpack(sample)
+        profiles = job_heads.profiles_of(self._view, entries.jobs)
+        # The job may be missing, because a deleted job's retry can still be in the due index.
+        entries, profiles = entries.at(profiles != 0), profiles[profiles != 0]
+        counts = arrays.counts_by_value(profiles)
+        self.work += _ROW_WORK * (len(sample) + len(counts)) + len(profiles)
+        profile_keys = list(map(keys.pack_small_id, counts))
+        for profile, count in zip(profile_keys, counts.values(), strict=True):
             self.by_profile[profile] = self.by_profile.get(profile, 0) + count * weight
-            self.since_ms[name] = min(since_ms[profile], self.since_ms.get(name, keys.MAX_MS))
+        queues = arrays.ints(profile_rows.queues_of(self._view, profile_keys))
+        for queue, positions in arrays.positions_by_value(queues[arrays.ints(list(counts)).searchsorted(profiles)]):
+            name = profile_rows.interned_value(self._view, keys.QUEUE, queue).decode()
+            self.unfired[name] = self.unfired.get(name, 0) + len(positions) * weight
+            self.since_ms[name] = min(self._since_ms(entries.at(positions)), self.since_ms.get(name, keys.MAX_MS))
+
+    def _since_ms(self, entries: spans.Entries) -> int:
+        """Returns when the longest wait began. A job that was created with a past time waits since its creation."""
+        entries = entries.at(np.lexsort((entries.jobs, entries.due_ms)))
+        # Ids ascend with the time of creation, so no job waits longer than one with a lower id that is due earlier.
+        entries = entries.at(entries.jobs == np.minimum.accumulate(entries.jobs))
+        job_rows = job_table.get_all(self._view, arrays.as_keys(entries.jobs))
+        created_ms = arrays.ints([rows.number_at(job_row, rows.JOB_CREATED_MS) for job_row in job_rows])
+        return int(np.maximum(entries.due_ms, created_ms).min())

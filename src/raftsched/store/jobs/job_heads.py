@@ -32,7 +32,7 @@ class _Pages:
     """A copy of the pages of some jobs, as one array of entries."""
 
     def __init__(self, reads: Reads, jobs: Ints) -> None:
-        first_ids = arrays.ints(sorted(set((jobs & -PAGE_IDS).tolist())))
+        first_ids = arrays.distinct(jobs & -PAGE_IDS)
         self.keys = arrays.as_keys(first_ids)
         pages = [page or b"" for page in map(reads.cursor(reads.tables.job_heads).get, self.keys)]
         self.sizes = list(map(len, pages))

@@ -5,13 +5,14 @@ each with its own copy of the settings. Whole rows are not migrated, and stay in
 """
 
 import struct
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
 from raftsched.internal.v1.batch_parts_pb2 import ProfileParts
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import keys
-from raftsched.store.environment import Reader
+from raftsched.store.environment import Reader, Reads
 
 # profiles: profile -> concurrency key u32 (0: no key), tenant u32, settings u32
 # profile_ids: that row -> profile
@@ -87,6 +88,18 @@ def references(reader: Reader, row: bytes) -> tuple[int, ...]:
     concurrency_key, tenant, settings = NARROW.unpack(row)
     namespace, queue, handler = SETTINGS.unpack_from(interned_value(reader, keys.SETTINGS, settings))
     return namespace, queue, tenant, handler, concurrency_key, settings
+
+
+def queues_of(reads: Reads, profile_keys: Sequence[bytes]) -> list[int]:
+    """Returns the id of each profile's queue. Raises StoreCorrupt if a profile is missing."""
+    found = [row for _, row in reads.get_many(reads.tables.profiles, profile_keys)]
+    if len(found) < len(profile_keys):
+        raise StoreCorrupt(f"{len(profile_keys) - len(found)} profiles are missing")
+    # Many narrow rows share their settings, which are read only once.
+    settings = [NARROW.unpack(row)[-1] if is_narrow(row) else row for row in found]
+    samples, place = dict(zip(settings, found, strict=True)), REFERENCE_KINDS.index(keys.QUEUE)
+    queues = {one: references(reads, row)[place] for one, row in samples.items()}
+    return [queues[one] for one in settings]
 
 
 def interned_value(reader: Reader, kind: int, number: int) -> bytes:

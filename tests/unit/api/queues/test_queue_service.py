@@ -48,6 +48,14 @@ async def test_due_jobs_that_have_not_fired_count_as_ready(
     assert [metric.samples[0].value for metric in (ready, oldest_s)] == [queue.ready, 30]
 
 
+async def test_an_unfired_job_waits_since_the_later_of_its_due_time_and_its_creation(harness: Harness) -> None:
+    for delay_s, queue in ((25, "default"), (3, "default"), (-500, "default"), (-900, "mail")):
+        await harness.create(run_at=harness.now + timedelta(seconds=delay_s), queue=queue, tenant=f"t{delay_s}")
+        harness.advance(seconds=10)
+    found = {one.name: (one.ready, one.oldest_ready_age.total_seconds()) async for one in harness.client.queues()}
+    assert found == {"default": (3, 27), "mail": (1, 10)}
+
+
 async def test_a_small_queue_shows_behind_a_sampled_backlog(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlogs, "SAMPLE_WORK", 500)
     monkeypatch.setattr(backlogs, "COSTLY_WORK", 100)

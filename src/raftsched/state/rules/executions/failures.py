@@ -166,7 +166,7 @@ def lose(
     alone. An execution becomes a dead letter if its worker crashed while running it alone, or if it has lost
     MAX_LOST_LEASES leases.
     """
-    # The ids of the executions to make ready, by suspicion and then by lane.
+    # The profiles of the executions to make ready, by suspicion and then by id.
     ready: dict[int, dict[int, Profile]] = {}
     written, values = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
