@@ -8,7 +8,9 @@ lease. So the work grows with the number of lanes that are served, not with the 
 compete for one limit keep taking single turns, because the first would otherwise use it up.
 """
 
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 
 from raftsched.state.scheduler.cursors import LAST, USED
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
@@ -44,6 +46,8 @@ class Turns:
         self._ready = ready
         # The kinds that this lease skips.
         self._barred = foreign | ready.throttled_kinds
+        # The eased lanes that this lease may still unthrottle. No lane is eased during a lease.
+        self._eased = list(ready.eased_lanes)
         self._cursors = cursors
         self._allowance = allowance
         self._wait = wait
@@ -116,7 +120,7 @@ class Turns:
         ready, allowance = self._ready, self._allowance
         position, misses = self.last - 1 if self.used else self.last, 0
         while True:
-            if ready.eased_lanes:
+            if self._eased:
                 self._unthrottle_next(position)
             if not ready.open_tenants.size:
                 return None
@@ -133,20 +137,30 @@ class Turns:
                 return turn
             position, misses = tenant, 0 if skips else misses + 1
 
+    @cached_property
+    def _candidates(self) -> list[int]:
+        """The sorted ids of the kinds that are not barred. Kinds that are barred or run out later may stay in it."""
+        return sorted([number for number, kind in self._ready.kinds.items() if kind not in self._barred])
+
     def _next_unbarred(self, position: int) -> int | None:
-        kinds = [number for number, kind in self._ready.kinds.items() if kind not in self._barred]
+        present, kinds = self._ready.kinds, self._candidates
+        kinds[:] = [number for number in kinds if number in present and present[number] not in self._barred]
         found = [tenant for kind in kinds if (tenant := self._ready.next_tenant_with(kind, position)) is not None]
         return min(found, key=lambda tenant: (tenant <= position, tenant), default=None)
 
     def _next_lane(self, queue: TenantQueue, lane: int) -> Turn | None:
         """Returns the tenant's first lane after `lane` that can give an execution."""
-        ready, allowance, first_skipped = self._ready, self._allowance, None
+        ready, allowance, wraps = self._ready, self._allowance, 0
         while queue.open_lanes.size:
-            lane = queue.open_lanes.after(lane)
+            position, lane = lane, queue.open_lanes.after(lane)
             if (kind := ready.kinds[lane >> KEY_BITS]) in self._barred:
-                if kind is first_skipped:
+                # Jumps over all barred kinds in a row. Between two wraps of the ring, every lane has been tried.
+                kinds = self._candidates
+                index = bisect_right(kinds, lane >> KEY_BITS)
+                wraps += (lane <= position) + (index == len(kinds))
+                if wraps > 1 or not kinds:
                     break
-                lane, first_skipped = lane | KEY_MASK, first_skipped or kind
+                lane = (kinds[index % len(kinds)] << KEY_BITS) - 1
             elif kind.handler_slot in allowance.limited and not allowance.left(kind.handler_slot):
                 self._barred.add(kind)
                 ready.throttled_kinds.add(kind)
@@ -160,7 +174,7 @@ class Turns:
     def _unthrottle_next(self, position: int) -> None:
         """Unthrottles each of the eased lanes for the next tenant that may be able to use it."""
         ready = self._ready
-        for lane in list(ready.eased_lanes):
+        for lane in self._eased:
             kind = ready.kinds[lane >> KEY_BITS]
             if kind.concurrency_limit <= self._allowance.with_key(lane & KEY_MASK):
                 ready.eased_lanes.remove(lane)
@@ -169,6 +183,8 @@ class Turns:
                 ready.unthrottle_lane(queue, lane)
                 if not queue.is_throttled:
                     break
+        eased = ready.eased_lanes.intersection(self._eased)
+        self._eased = [lane for lane in eased if ready.kinds[lane >> KEY_BITS] not in self._barred]
 
 
 def take_by_priority(

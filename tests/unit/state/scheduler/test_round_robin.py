@@ -12,9 +12,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.earlier.scheduler.round_robin import LOWER_PRIORITY_EVERY
 from raftsched.state.results import Leased, LimitStored
+from raftsched.state.scheduler.limits import Allowance
 from raftsched.state.scheduler.ring import Ring
+from raftsched.state.scheduler.tenant_queues import MOST_UNTHROTTLED_AT_ONCE
 from raftsched.v1 import limit_pb2
-from tests.unit.state.support.machines import Node
+from tests.unit.state.support.machines import Node, create_command
+from tests.unit.state.support.workers import open_with
 
 
 def put_weight(node: Node, tenant: str, weight: int) -> None:
@@ -260,6 +263,33 @@ def test_a_few_lanes_give_many_executions_in_a_few_turns(node: Node, monkeypatch
     monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
     assert Counter(tenants(node, node.lease(node.open_session(), 900))) == {"a": 450, "b": 450}
     assert len(steps) <= 10
+
+
+def test_a_turn_does_not_visit_each_handler_of_other_workers(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.want(LimitStored, command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name="h25", concurrency=100))
+    node.batch(*[create_command(2, tenants="ab", handler=f"h{number}") for number in range(50)])
+    node.create(100, tenants="ab", handler="h25")
+    node.fire()
+    session = open_with(node, "h25")
+    steps, after = [], Ring.after
+    monkeypatch.setattr(Ring, "after", lambda ring, position: steps.append(position) or after(ring, position))
+    assert Counter(tenants(node, node.lease(session, 100))) == {"a": 50, "b": 50}
+    assert len(steps) <= 3 * 100
+
+
+def test_a_turn_does_not_visit_each_freed_key_of_other_workers(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = [f"t{number}" for number in range(2 * MOST_UNTHROTTLED_AT_ONCE)]
+    for key in "abcde":
+        node.create(len(names), tenants=names, handler="keyed", concurrency_key=key, concurrency_limit=1)
+    node.create(len(names), tenants=names)
+    node.fire()
+    keyed = node.lease(open_with(node, "keyed"))
+    node.ack(keyed.token, keyed.executions)
+    session = open_with(node, "h")
+    visits, with_key = [], Allowance.with_key
+    monkeypatch.setattr(Allowance, "with_key", lambda allowance, key: visits.append(key) or with_key(allowance, key))
+    assert sorted(tenants(node, node.lease(session))) == sorted(names)
+    assert len(visits) == len(set(visits))
 
 
 def test_a_queue_is_shared_once_it_had_a_second_lane(node: Node) -> None:
