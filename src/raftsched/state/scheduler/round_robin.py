@@ -216,7 +216,7 @@ def take_by_priority(
             asked = min(left, _HIGHEST_IN_A_ROW - lead)
         else:
             asked = left - (lead + left) // LOWER_PRIORITY_EVERY
-        # A priority that runs out stays the highest until all lower ones have had the turns that it owes them.
+        # A priority that runs out stays the highest until all lower ones have had their share.
         if got := highest.take(asked):
             left, lead = left - got, lead + got if lower else lead
         else:
