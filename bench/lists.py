@@ -133,7 +133,7 @@ async def measure_lists(directory: Path) -> None:
 def measure_index(directory: Path) -> None:
     """Prints the CPU time per execution with and without the execution index, by alternating between two stores."""
     stores = {"with_index_us": History(directory / "with"), "without_index_us": History(directory / "without")}
-    vars(stores["without_index_us"].context.executions)["index"] = lambda *_: None
+    vars(vars(stores["without_index_us"].context.executions)["_index"])["note"] = lambda *_: None
     spent_s: dict[str, list[float]] = {name: [] for name in stores}
     for _ in range(HOT_ROUNDS):
         for name, store in stores.items():

@@ -43,11 +43,15 @@ class Texts:
 
     def __init__(self, column: bytes) -> None:
         self._template, *self._fillings = column.split(_NEXT)
+        self._pieces = self._template.split(_HOLE)
 
     def text(self, at: int) -> bytes:
         if not self._fillings:
             return self._template
-        pairs = zip_longest(self._template.split(_HOLE), self._fillings[at].split(_HOLE), fillvalue=b"")
+        fillings = self._fillings[at].split(_HOLE)
+        if len(fillings) == len(self._pieces) - 1 == 1:
+            return fillings[0].join(self._pieces)
+        pairs = zip_longest(self._pieces, fillings, fillvalue=b"")
         return b"".join(chain.from_iterable(pairs))
 
     def part(self, start: int, stop: int) -> bytes:

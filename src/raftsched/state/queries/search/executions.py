@@ -20,7 +20,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.table import ExecutionReader, beyond_gap
+from raftsched.store.executions.table import FEW, ExecutionReader, beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
@@ -109,7 +109,7 @@ def dead_letters(
 
 def _with_rows(reader: ExecutionReader, entries: Iterator[_DeadLetter]) -> Iterator[tuple[_DeadLetter, bytes | None]]:
     """Adds each dead letter's row. The rows are read in growing batches, since many scans end early."""
-    size = 1
+    size = FEW
     while some := list(islice(entries, size)):
         execution_keys = [keys.pack_id(execution) for _, _, execution in some]
         yield from zip(some, map(dict(reader.get_many(execution_keys)).get, execution_keys), strict=True)
