@@ -39,7 +39,7 @@ cost until one of its executions ends (`throttles.py`).
 The other parts:
 
 * `ready.py` is the entry point. `tenant_queues.py` holds the lanes of one priority in memory, and `blocks.py` and
-  `cursors.py` store what a restart needs.
+  `cursors.py` store what a restart needs. `eased_lanes.py` serves concurrency keys that many tenants share.
 * A *worker group* is the set of sessions that serve one queue with the same handlers (`worker_groups.py`). Its leases
   skip the lanes that it cannot run.
 * Executions that may have crashed their workers wait in separate ready queues (`suspects.py`).

@@ -22,6 +22,9 @@ from raftsched.store.writer import Writer
 # A block is rewritten when one in this many of its records is live, so that a few throttled executions do not keep a
 # large block stored.
 SPARSE = 16
+# Fair leases drain all blocks of a backlog evenly, so these become sparse together. One command rewrites this many, and
+# each of the others waits until its next execution leaves.
+MOST_REWRITTEN = 32
 # A block's *handle*, which each of its executions keeps in memory, is these bits of its number.
 _HANDLE_MASK = (1 << 32) - 1
 # A block takes 400 bytes of memory, so executions that become ready one by one share blocks of up to this many records.
@@ -43,8 +46,7 @@ class _Block:
 class ReadyBlocks:
     """The blocks of all ready queues. It also keeps the counts and ages in the statistics of queues up to date.
 
-    Invariant: between commands, each block has more live records than its `rewrite_at`, and each live record has one
-    entry in a lane.
+    Invariant: between commands, each block has a live record, and each live record has one entry in a lane.
     """
 
     def __init__(self, writer: Writer, queues: Queues) -> None:
@@ -123,18 +125,20 @@ class ReadyBlocks:
 
     def flush(self, statuses: Statuses) -> None:
         """Deletes the empty blocks and rewrites the sparse ones. Call it when a command has written its executions."""
+        rewritten = 0
         for handle in sorted(self._sparse):
             block = self._blocks[handle]
             key = keys.pack_id(block.head.number)
-            if block.live:
+            if not block.live:
+                self._writer.delete(self._table, key)
+                del self._blocks[handle]
+            elif rewritten < MOST_REWRITTEN:
+                rewritten += 1
                 (value,) = self._writer.get_all(self._table, [key])
                 records = np.frombuffer(value, READY, offset=BLOCK_HEAD.size)
                 is_pending = statuses(arrays.ints(records["execution"])) == int(ExecutionState.PENDING)
                 block.head = block.head._replace(rewrite_at=block.live // SPARSE)
                 self._write(block.head, records.compress(is_pending))
-            else:
-                self._writer.delete(self._table, key)
-                del self._blocks[handle]
         self._sparse.clear()
 
     def _write(self, head: BlockHead, records: Records) -> None:

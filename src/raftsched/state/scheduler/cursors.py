@@ -23,6 +23,8 @@ SHARED = bytes(DIGEST_BYTES)
 # tenant of a priority, or the lower priority of a queue, that was served last. USED is how much of its quantum that
 # tenant has had (0 for all of it), or how many executions the queue has leased since.
 LAST, USED = -1, -2
+# A group that has gone keeps its cursors while it has more than this. They then go one by one, with their tenants.
+MOST_DROPPED = 10_000
 
 
 class Cursors:
@@ -48,7 +50,8 @@ class Cursors:
         groups = self._cursors.setdefault(scope, {})
         if group not in groups:
             for gone in groups.keys() - {SHARED, *(handlers.digest for handlers in serving())}:
-                self._changed(scope, gone, groups.pop(gone))
+                if len(groups[gone]) <= MOST_DROPPED:
+                    self._changed(scope, gone, groups.pop(gone))
         groups.setdefault(group, {}).update(moved)
         self._changed(scope, group, moved)
 

@@ -111,7 +111,8 @@ class ReadyQueue:
         for queue, rank, runs in lanes.divide(records, blocks):
             priorities = self._queues.setdefault(queue, {})
             if rank not in priorities:
-                priorities[rank] = TenantQueues(self._new_kind, self._full, self._throttled_by_key)
+                leased = self._stats.limits.leased_by_slot
+                priorities[rank] = TenantQueues(self._new_kind, self._full, self._throttled_by_key, leased)
             priorities[rank].add(runs)
 
     def _new_kind(self, kind: int) -> Kind:

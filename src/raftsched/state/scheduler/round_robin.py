@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
 from raftsched.state.scheduler.cursors import LAST, USED
+from raftsched.state.scheduler.eased_lanes import EasedLanes
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries
 from raftsched.state.scheduler.limits import Allowance, key_slot, tenant_slot
 from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQueues
@@ -46,8 +47,7 @@ class Turns:
         self._ready = ready
         # The kinds that this lease skips.
         self._barred = foreign | ready.throttled_kinds
-        # The eased lanes that this lease may still unthrottle. No lane is eased during a lease.
-        self._eased = list(ready.eased_lanes)
+        self._eased = EasedLanes(ready, self._barred, allowance) if ready.eased_lanes else None
         self._cursors = cursors
         self._allowance = allowance
         self._wait = wait
@@ -120,17 +120,20 @@ class Turns:
         ready, allowance = self._ready, self._allowance
         position, misses = self.last - 1 if self.used else self.last, 0
         while True:
-            if self._eased:
-                self._unthrottle_next(position)
-            if not ready.open_tenants.size:
-                return None
             # Any number of tenants may have only barred lanes. They are tried one by one only for as long as that is
             # cheaper than asking each of the other kinds for its next tenant.
             skips = self._barred and misses >= min(len(ready.kinds) - len(self._barred), ready.open_tenants.size)
-            if (tenant := self._next_unbarred(position) if skips else ready.open_tenants.after(position)) is None:
+            tenant = None
+            if ready.open_tenants.size:
+                tenant = self._next_unbarred(position) if skips else ready.open_tenants.after(position)
+            if self._eased:
+                tenant = self._eased.next_tenant(position, tenant)
+            if tenant is None:
                 return None
             queue = ready.tenants[tenant]
-            if tenant in allowance.weights and not allowance.left(tenant_slot(tenant)):
+            if self._eased and queue.is_throttled:
+                self._eased.open_next(queue, 0)
+            elif tenant in allowance.weights and not allowance.left(tenant_slot(tenant)):
                 ready.throttle_tenant(queue)
                 self._wait(tenant_slot(tenant), (ready.unthrottle_tenant, tenant))
             elif turn := self._next_lane(queue, self.last_lanes.get(tenant) or self._cursors.get(tenant, 0)):
@@ -151,7 +154,11 @@ class Turns:
     def _next_lane(self, queue: TenantQueue, lane: int) -> Turn | None:
         """Returns the tenant's first lane after `lane` that can give an execution."""
         ready, allowance, wraps = self._ready, self._allowance, 0
-        while queue.open_lanes.size:
+        while True:
+            if self._eased:
+                self._eased.open_next(queue, lane)
+            if not queue.open_lanes.size:
+                break
             position, lane = lane, queue.open_lanes.after(lane)
             if (kind := ready.kinds[lane >> KEY_BITS]) in self._barred:
                 # Jumps over all barred kinds in a row. Between two wraps of the ring, every lane has been tried.
@@ -170,21 +177,6 @@ class Turns:
             else:
                 return queue, kind, lane
         return None
-
-    def _unthrottle_next(self, position: int) -> None:
-        """Unthrottles each of the eased lanes for the next tenant that may be able to use it."""
-        ready = self._ready
-        for lane in self._eased:
-            kind = ready.kinds[lane >> KEY_BITS]
-            if kind.concurrency_limit <= self._allowance.with_key(lane & KEY_MASK):
-                ready.eased_lanes.remove(lane)
-            while lane in ready.eased_lanes and kind not in self._barred:
-                queue = ready.tenants[ready.throttled_lanes[lane].after(position)]
-                ready.unthrottle_lane(queue, lane)
-                if not queue.is_throttled:
-                    break
-        eased = ready.eased_lanes.intersection(self._eased)
-        self._eased = [lane for lane in eased if ready.kinds[lane >> KEY_BITS] not in self._barred]
 
 
 def take_by_priority(

@@ -2,10 +2,13 @@
 
 A tenant, a kind or a lane is *throttled* once a lease has found the limit of its tenant, handler or concurrency key
 exhausted. Later leases then do not visit it. Invariant: a lease skips only what it could not have taken anyway. So a
-replica that has just started, and has throttled nothing yet, grants the same leases.
+replica that has just started, and has throttled less, grants the same leases.
+
+No lease should have to throttle a whole backlog. A new lane therefore starts throttled if its concurrency key is
+exhausted, or is shared by many tenants.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from raftsched.model.errors import ImpossibleState
@@ -16,12 +19,13 @@ from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHO
 from raftsched.state.scheduler.limits import key_slot
 from raftsched.state.scheduler.ring import Ring
 
-# If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes. The key may
-# admit one execution at a time, and all others would be throttled again after each.
+# If more tenants than this wait for one concurrency key, each is unthrottled only when its turn comes (eased_lanes.py).
 MOST_UNTHROTTLED_AT_ONCE = 8
+# Once this many tenants have a lane with the same concurrency key, those of further tenants start throttled.
+MOST_OPEN_SHARERS = 32
 _CACHED_GROUPS = 1_000
-# Tenants that have gone are dropped from the kinds when they outnumber the present ones by this many.
-MOST_DEPARTED = 1_000
+# Indexes that few leases need are built on demand up to this size. Larger ones are kept up to date.
+MOST_ON_DEMAND = 2_048
 
 
 @dataclass(slots=True, eq=False)
@@ -37,9 +41,15 @@ class Kind:
     count: int = 0
     throttled_count: int = 0
     # Every unthrottled tenant with an open lane of this kind is in one of these two, which may have other tenants too.
-    # Few leases need them, so they are sorted and corrected only on demand, by `TenantQueues.next_tenant_with`.
+    # The set has at most MOST_ON_DEMAND members, which `TenantQueues.next_tenant_with` moves to the ring.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
+
+    def add_tenant(self, tenant: int) -> None:
+        if len(self.unsorted_tenants) < MOST_ON_DEMAND:
+            self.unsorted_tenants.add(tenant)
+        elif tenant not in self.unsorted_tenants and tenant not in self.tenants:
+            self.tenants.add(tenant)
 
 
 class TenantQueue:
@@ -52,9 +62,14 @@ class TenantQueue:
         # By lane id. No lane is empty.
         self.lanes: dict[int, Entries] = {}
         self.open_lanes = Ring()
-        # The number of executions in the open lanes, by kind. Holds no zeros. None until it is first throttled.
+        # The number of executions in the open lanes, by kind. Holds no zeros. None until the tenant is first
+        # throttled, or has more than MOST_ON_DEMAND lanes.
         self.open_counts: dict[Kind, int] | None = None
         self.is_throttled = False
+
+    def has_open(self, kind_id: int) -> bool:
+        """Whether a lane of this kind is open."""
+        return self.open_lanes.size > 0 and self.open_lanes.after((kind_id << KEY_BITS) - 1) >> KEY_BITS == kind_id
 
 
 # The keys of `throttled_lanes` of all priorities of a ready queue, by the slot of their concurrency key. No set is
@@ -65,7 +80,15 @@ ByKey = dict[int, set[tuple["TenantQueues", int]]]
 class TenantQueues:
     """The core thread changes it. Other threads may read tenants, kinds and lanes, but iterate only over copies."""
 
-    def __init__(self, new_kind: Callable[[int], Kind], full: set[tuple[TenantQueue, int]], by_key: ByKey) -> None:
+    def __init__(
+        self,
+        new_kind: Callable[[int], Kind],
+        full: set[tuple[TenantQueue, int]],
+        by_key: ByKey,
+        leased: Mapping[int, int],
+    ) -> None:
+        # The number of leased executions by slot (limits.py).
+        self._leased = leased
         self._new_kind = new_kind
         self._by_key = by_key
         # The full lanes of the whole ready queue.
@@ -77,6 +100,8 @@ class TenantQueues:
         self.kinds_by_handler: dict[int, set[int]] = {}
         # The tenants that have an open lane and are not throttled.
         self.open_tenants = Ring()
+        # The tenants that have a throttled lane.
+        self.waiting_tenants = Ring()
         self.throttled_kinds: set[Kind] = set()
         # By lane id: the tenants whose lane with that id is throttled. No ring is empty.
         self.throttled_lanes: dict[int, Ring] = {}
@@ -84,8 +109,8 @@ class TenantQueues:
         self.eased_lanes: set[int] = set()
         # Caches `foreign_kinds` until a kind comes or goes.
         self._foreign: dict[HandlerSet, set[Kind]] = {}
-        # How many tenants have left `tenants` since `_forget_departed`.
-        self._departed = 0
+        # By id of a lane with a concurrency key: how many tenants have it. Holds no zeros.
+        self._sharers: dict[int, int] = {}
 
     def foreign_kinds(self, handlers: HandlerSet) -> set[Kind]:
         """Returns the kinds that a worker with these handlers cannot run."""
@@ -109,21 +134,13 @@ class TenantQueues:
         """Returns the next member of `open_tenants` after `position` that has an open lane of this kind."""
         kind = self.kinds[kind_id]
         while kind.unsorted_tenants:
-            if (tenant := kind.unsorted_tenants.pop()) not in kind.tenants:
+            if (tenant := kind.unsorted_tenants.pop()) in self.tenants and tenant not in kind.tenants:
                 kind.tenants.add(tenant)
         while kind.tenants.size:
-            if (tenant := kind.tenants.after(position)) in self.open_tenants:
-                first = self.tenants[tenant].open_lanes.after((kind_id << KEY_BITS) - 1)
-                if first >> KEY_BITS == kind_id:
-                    return tenant
+            if (tenant := kind.tenants.after(position)) in self.open_tenants and self.tenants[tenant].has_open(kind_id):
+                return tenant
             kind.tenants.remove(tenant)
         return None
-
-    def _forget_departed(self) -> None:
-        self._departed = 0
-        for kind in self.kinds.values():
-            present = filter(self.tenants.__contains__, (*kind.unsorted_tenants, *kind.tenants.members()))
-            kind.tenants, kind.unsorted_tenants = Ring(), set(present)
 
     # --- executions ---
 
@@ -137,7 +154,8 @@ class TenantQueues:
                 kind = kinds[lane >> KEY_BITS] = self._new_kind(lane >> KEY_BITS)
                 self.kinds_by_handler.setdefault(kind.handler_slot, set()).add(lane >> KEY_BITS)
                 self._foreign.clear()
-            if (entries := queue.lanes.get(lane)) is None:
+            is_new = (entries := queue.lanes.get(lane)) is None
+            if entries is None:
                 entries = more
                 self._open(queue, kind, lane)
             elif entries[-ENTRY_BYTES:] < more:
@@ -154,6 +172,19 @@ class TenantQueues:
                 kind.throttled_count += count
             elif queue.open_counts is not None:
                 self._count_open(queue, kind, count)
+            if is_new and kind.concurrency_limit:
+                self._add_keyed(queue, kind, lane)
+
+    def _add_keyed(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
+        """Accounts for a new, open lane that has a concurrency key."""
+        if len(queue.lanes) > MOST_ON_DEMAND:
+            self._open_counts(queue)
+        sharers = self._sharers[lane] = self._sharers.get(lane, 0) + 1
+        if kind.concurrency_limit <= self._leased.get(key_slot(lane & KEY_MASK), 0):
+            self.throttle_lane(queue, lane)
+        elif sharers > MOST_OPEN_SHARERS:
+            self.throttle_lane(queue, lane)
+            self.eased_lanes.add(lane)
 
     def pop(self, queue: TenantQueue, kind: Kind, lane: int, count: int) -> Entries:
         """Removes and returns the oldest entries of an open lane, which must have `count` or more."""
@@ -192,12 +223,11 @@ class TenantQueues:
     def _drop(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
         """Drops an open lane that has run empty, and its tenant queue and its kind if they have no other."""
         del queue.lanes[lane]
-        self._close(queue, lane)
+        self._close(queue, kind, lane)
+        if kind.concurrency_limit:
+            add_count(self._sharers, lane, -1)
         if not queue.lanes:
             del self.tenants[queue.tenant]
-            self._departed += 1
-            if self._departed > len(self.tenants) + MOST_DEPARTED:
-                self._forget_departed()
         if not kind.count:
             self._forget_kind(lane >> KEY_BITS)
 
@@ -213,10 +243,12 @@ class TenantQueues:
         if not queue.open_lanes.size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
         queue.open_lanes.add(lane)
-        kind.unsorted_tenants.add(queue.tenant)
+        kind.add_tenant(queue.tenant)
 
-    def _close(self, queue: TenantQueue, lane: int) -> None:
+    def _close(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
         queue.open_lanes.remove(lane)
+        if kind.tenants.size and not queue.has_open(lane >> KEY_BITS) and queue.tenant in kind.tenants:
+            kind.tenants.remove(queue.tenant)
         if not queue.open_lanes.size and not queue.is_throttled:
             self.open_tenants.remove(queue.tenant)
 
@@ -236,9 +268,9 @@ class TenantQueues:
         return queue.open_counts
 
     def throttle_tenant(self, queue: TenantQueue) -> None:
-        """Throttles a member of `open_tenants`."""
         queue.is_throttled = True
-        self.open_tenants.remove(queue.tenant)
+        if queue.open_lanes.size:
+            self.open_tenants.remove(queue.tenant)
         for kind, count in self._open_counts(queue).items():
             kind.throttled_count += count
 
@@ -250,7 +282,7 @@ class TenantQueues:
             self.open_tenants.add(tenant)
         for kind, count in self._open_counts(queue).items():
             kind.throttled_count -= count
-            kind.unsorted_tenants.add(tenant)
+            kind.add_tenant(tenant)
 
     def unthrottle_kind(self, kind: int) -> None:
         if kind in self.kinds:
@@ -262,7 +294,9 @@ class TenantQueues:
             self._by_key.setdefault(key_slot(lane & KEY_MASK), set()).add((self, lane))
         waiting.add(queue.tenant)
         kind, count = self.kinds[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
-        self._close(queue, lane)
+        if queue.open_lanes.size == len(queue.lanes):
+            self.waiting_tenants.add(queue.tenant)
+        self._close(queue, kind, lane)
         self._count_open(queue, kind, -count)
         kind.throttled_count += count
 
@@ -280,6 +314,8 @@ class TenantQueues:
         self._open(queue, kind, lane)
         self._count_open(queue, kind, count)
         kind.throttled_count -= count
+        if queue.open_lanes.size == len(queue.lanes):
+            self.waiting_tenants.remove(queue.tenant)
 
     def ease_lanes(self, lane: int) -> None:
         """Lets leases try the throttled lanes of all tenants with this id again."""

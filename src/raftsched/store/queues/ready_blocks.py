@@ -5,7 +5,7 @@
 
 A block lists the executions of one queue that became ready in one second. A lease does not change the block. Instead, a
 record is *live* only while its execution is PENDING and no later record, in any block, lists it. When only `rewrite_at`
-records are live, the block is rewritten without the others, or deleted if none is.
+records are live, the block may be rewritten without the others. It is deleted when none is.
 
 state/scheduler/cursors.py explains the cursors.
 """

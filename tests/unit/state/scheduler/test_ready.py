@@ -112,7 +112,9 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "SPARSE", 2)
     monkeypatch.setattr(blocks, "_LOADED_AT_ONCE", 50)
     monkeypatch.setattr(tenant_queues, "SHORT_BYTES", 24)
-    monkeypatch.setattr(tenant_queues, "MOST_DEPARTED", 0)
+    monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 1)
+    monkeypatch.setattr(tenant_queues, "MOST_OPEN_SHARERS", 1)
+    monkeypatch.setattr(blocks, "MOST_REWRITTEN", 1)
     monkeypatch.setattr(tenant_queues, "MOST_UNTHROTTLED_AT_ONCE", 1)
 
 

@@ -1,0 +1,109 @@
+"""The cost of a lease follows what it takes, not the number of lanes or blocks that wait."""
+
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.scheduler import blocks, cursors, tenant_queues
+from raftsched.v1 import limit_pb2
+from tests.unit.state.support.call_counts import calls_of
+from tests.unit.state.support.machines import Node, create_command
+from tests.unit.state.support.workers import open_with
+
+
+def names(count: int) -> list[str]:
+    return [f"n{number}" for number in range(count)]
+
+
+def add_lanes(node: Node, tenants: int, keys: int) -> None:
+    keyed = partial(create_command, tenants, tenants=names(tenants), concurrency_limit=1)
+    node.batch(*[keyed(concurrency_key=key) for key in names(keys)])
+    node.fire(2_000)
+
+
+def tenants_share_a_key(node: Node, size: int) -> int:
+    add_lanes(node, size, 1)
+    return node.open_session()
+
+
+def keys_are_exhausted_at_a_restart(node: Node, size: int) -> int:
+    add_lanes(node, 2, size)
+    node.lease(session := node.open_session())
+    node.machine.commit()
+    node.reopen()
+    return session
+
+
+def shared_keys_are_freed(node: Node, size: int) -> int:
+    add_lanes(node, 10, size // 4)
+    leased = node.lease(session := node.open_session())
+    node.ack(leased.token, leased.executions)
+    return session
+
+
+def a_tenant_with_many_keys_reaches_its_limit(node: Node, size: int) -> int:
+    add_lanes(node, 1, size)
+    node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="n0", concurrency=1, weight=1))
+    return node.open_session()
+
+
+def a_handler_is_mistyped(node: Node, size: int) -> int:
+    node.create(handler="mistyped")
+    node.create(size, tenants=names(size))
+    node.fire()
+    return open_with(node, "h")
+
+
+@pytest.mark.parametrize(
+    "prepare",
+    [
+        tenants_share_a_key,
+        keys_are_exhausted_at_a_restart,
+        shared_keys_are_freed,
+        a_tenant_with_many_keys_reaches_its_limit,
+        a_handler_is_mistyped,
+    ],
+)
+def test_a_lease_costs_the_same_with_ten_times_the_lanes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int]
+) -> None:
+    monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 20)
+    calls = []
+    for size in (50, 500):
+        node = Node(tmp_path / str(size))
+        session = prepare(node, size)
+        with closing(node.machine):
+            calls.append(calls_of(partial(node.lease, session, 5)))
+    assert calls[1] < 1.2 * calls[0], calls
+
+
+def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(blocks, "MOST_REWRITTEN", 2)
+    for tenant in names(5):
+        node.create(64, tenant=tenant)
+        node.fire()
+    session, whole = node.open_session(), set(node.table("ready_blocks"))
+    for count, unchanged in ((5 * 60, 3), (5, 1), (5, 0)):
+        node.lease(session, count)
+        assert len(whole.intersection(node.table("ready_blocks"))) == unchanged
+
+
+def test_many_cursors_of_a_former_worker_group_go_with_their_tenants(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cursors, "MOST_DROPPED", 10)
+    node.create(handler="mistyped")
+    node.create(40, tenants=names(20))
+    node.fire()
+    node.lease(former := open_with(node, "h"), 20)
+    node.do(command_pb2.CloseSession(session=former))
+    node.lease(open_with(node, "h", "new"), 1)
+    assert len(node.table("ready_cursors")) > 20
+    node.lease(node.open_session())
+    assert not node.table("ready_cursors")
