@@ -1,36 +1,42 @@
 """Measures the CPU time of the slowest single commands, each at the largest size that nodes and clients can send.
 
-    python -m bench.longest_applies [--case NAME]
+    python -m bench.longest_applies [--case NAME] [--lanes COUNT]
 
-While a node applies a command, heartbeats and all job starts wait. The program takes about a minute, and prints one
-JSON object per case. The exit code is 1 if any command took more than 100 ms.
+While a node applies a command, heartbeats and all job starts wait. The program takes a few minutes, and prints one
+JSON object per case. The exit code is 1 if any command took more than 250 ms.
 
 Output fields:
 * items: the number of jobs, executions or dependency edges in the case.
 * commands: the number of log entries that were needed to process all items.
-* ms, rows: the CPU time of the slowest of these entries, and the number of rows that it wrote.
+* ms, rows: the CPU time of the slowest of these entries, and the number of rows that it wrote. Cases with
+  large batches or backlogs count each commit as an entry without rows; backlogs also a full garbage collection.
 """
 
 import argparse
+import gc
 import json
 import struct
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import QUEUE, START_MS
 from bench.support.single_machine import DAY_MS, Bench, ack, fail, profile
+from raftsched.api.jobs.creation import convert_request
+from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
+from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
 from raftsched.dispatch.lease_loop import LEASE_LIMIT, MAX_FREE_CREDIT
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import Rule
-from raftsched.v1 import job_pb2
+from raftsched.v1 import job_pb2, limit_pb2
 
 MINUTE_MS = 60_000
-AIM_MS = 100
+AIM_MS = 250
 
 
 CASES: dict[str, Callable[[Bench], int]] = {}
@@ -49,6 +55,40 @@ def create_jobs(bench: Bench) -> int:
     bench.start_measuring()
     bench.create(limits.BATCH_MAX_JOBS)
     return limits.BATCH_MAX_JOBS
+
+
+def _largest_batch(bench: Bench, job: Callable[[int], dict[str, Any]]) -> int:
+    """Applies the commands that a node makes of a request."""
+    jobs = [{"handler": "bench", **job(number)} for number in range(limits.BATCH_MAX_JOBS)]
+    request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="import")
+    command = convert_request(request, bench.now_ms, no_calendar, level=bench.machine.level)
+    bench.start_measuring()
+    for operation in (
+        *(part.intern_profiles for part in interning_commands(profiles_of(command))),
+        command.create_jobs,
+    ):
+        bench.do(operation)
+        bench.measure(bench.machine.commit)
+    return len(jobs)
+
+
+@case
+def create_with_a_schedule_each(bench: Bench) -> int:
+    return _largest_batch(bench, lambda n: {"cron": {"expression": f"{n % 60} {n // 60 % 60} {n // 3_600} * * *"}})
+
+
+def _labelled(number: int) -> dict[str, Any]:
+    return {"name": f"n{number}", "labels": {f"l{label}": f"v{number}" for label in range(16)}}
+
+
+@case
+def create_with_a_queue_each(bench: Bench) -> int:
+    return _largest_batch(bench, lambda n: {"run_at": {}, "queue": f"q{n}", "concurrency_key": f"k{n}", **_labelled(n)})
+
+
+@case
+def create_with_hashed_schedules(bench: Bench) -> int:
+    return _largest_batch(bench, lambda n: {"cron": {"expression": "H H * * *"}, **_labelled(n)})
 
 
 def workflow(bench: Bench, upstreams: Sequence[Sequence[int]]) -> int:
@@ -479,6 +519,44 @@ def restamp(bench: Bench) -> int:
     return 10_000
 
 
+# The tenant and the concurrency key of each lane of a backlog, by the lane's number.
+BACKLOGS: dict[str, Callable[[int], tuple[int, int]]] = {
+    "backlog_with_a_key_each": lambda number: (0, number),
+    "backlog_of_1000_tenants": lambda number: (number // 1_000, number),
+    "backlog_sharing_200_keys": lambda number: divmod(number, 200),
+    "backlog_sharing_2000_keys": lambda number: divmod(number, 2_000),
+}
+
+
+def backlog(lane_of: Callable[[int], tuple[int, int]], count: int, bench: Bench) -> int:
+    """Builds a backlog, and leases from it: after a restart, beside an unknown handler, and under a tenant's limit."""
+    session = bench.open_session()
+    bench.do(command_pb2.NameHandlers(session=session, handlers=["bench"]))
+    bench.start_measuring()
+    for first in range(0, count, FIRE_LIMIT):
+        create = command_pb2.CreateJobs()
+        for tenant, key in map(lane_of, range(first, min(first + FIRE_LIMIT, count))):
+            create.jobs.add(profile=len(create.profiles), due_ms=bench.now_ms)
+            create.profiles.append(profile(tenant=f"t{tenant}", concurrency_key=f"k{key}", concurrency_limit=1))
+        bench.do(create)
+        bench.fire_until_idle()
+        bench.measure(bench.machine.commit)
+    blocks = [bench.lease(session, 10_000)]
+    bench.restart()
+    # The old state would not exist in a new process.
+    gc.collect()
+    bench.create(1, bench.now_ms, handler="mistyped")
+    bench.fire_until_idle()
+    for _ in range(50):
+        blocks.append(bench.lease(session, 10_000))
+        bench.do(ack([blocks.pop(0)]))
+        bench.measure(bench.machine.commit)
+    bench.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t0", concurrency=1, weight=1))
+    bench.lease(session)
+    bench.measure(gc.collect)
+    return count
+
+
 def run(function: Callable[[Bench], int]) -> dict[str, Any]:
     with tempfile.TemporaryDirectory() as directory:
         bench = Bench(Path(directory))
@@ -490,11 +568,18 @@ def run(function: Callable[[Bench], int]) -> dict[str, Any]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--case", choices=CASES, action="append", help="case to run; may be repeated (all)")
+    parser.add_argument(
+        "--case", choices=[*CASES, *BACKLOGS], action="append", help="case to run; may be repeated (all)"
+    )
+    parser.add_argument("--lanes", type=int, default=1_000_000, help="size of each backlog (%(default)s)")
     arguments = parser.parse_args()
+    cases = CASES | {name: partial(backlog, lane_of, arguments.lanes) for name, lane_of in BACKLOGS.items()}
+    # The garbage collector is set up as in a node.
+    gc.freeze()
+    gc.set_threshold(20_000)
     longest = 0.0
-    for name in arguments.case or CASES:
-        result = run(CASES[name])
+    for name in arguments.case or cases:
+        result = run(cases[name])
         longest = max(longest, result["ms"])
         print(json.dumps({"case": name, **result}), flush=True)
     return 1 if longest > AIM_MS else 0

@@ -2,7 +2,7 @@
 
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,7 @@ class Bench:
     """A state machine with a manual clock (`now_ms`), and helpers that apply and time common commands."""
 
     def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self.machine = open_machine(directory)
         self.now_ms = START_MS
         self._index = self.machine.applied_index
@@ -65,6 +66,17 @@ class Bench:
         self.total_s += took_s
         self._spent.append((took_s, self.machine.dirty_ops - rows))
         return list(effects.results)
+
+    def measure(self, step: Callable[[], object]) -> None:
+        """Times a step that applies no entry, such as a commit."""
+        began = time.process_time()
+        step()
+        self._spent.append((time.process_time() - began, 0))
+
+    def restart(self) -> None:
+        self.machine.commit()
+        self.machine.close()
+        self.machine = open_machine(self._directory)
 
     def start_measuring(self) -> None:
         """Commits, and discards the timings so far, so that the setup is not measured."""

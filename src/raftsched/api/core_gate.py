@@ -13,9 +13,11 @@ from raftsched.api.audit.actions import attach_audit
 from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.trace_context import trace_of
+from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.jobs.setting_table import level_refusal
 from raftsched.api.ports import Core, ResultReader
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
 from raftsched.model.errors import (
     NodeDiverged,
     NodeDraining,
@@ -113,6 +115,8 @@ class CoreGate:
         Does not check the cluster level or the free disk space; call `refusals` for that first.
         """
         self._refuse_if_unhealthy()
+        for command in commands:
+            await self._intern_ahead(command, context)
         self._attach_caller(commands, context)
         results = await self._core.submit_many(commands, remaining_s(context), read)
         self._advance_response_index([result for result, _ in results])
@@ -130,12 +134,22 @@ class CoreGate:
         (refusal,) = await self.refusals([command], context)
         if refusal is not None:
             raise refusal
+        await self._intern_ahead(command, context)
         self._attach_caller([command], context)
         result = await self._core.submit(command, ops, max(remaining_s(context), at_least_s), reader)
         self._advance_response_index([result])
         if isinstance(result, Rejected):
             raise result.error
         return result
+
+    async def _intern_ahead(self, command: command_pb2.Command, context: RpcContext) -> None:
+        profiles = profiles_of(command)
+        if len(profiles) > limits.INTERNED_AT_ONCE and self._core.machine.level >= levels.LEVEL_4:
+            for part in await asyncio.to_thread(interning_commands, profiles):
+                # A part costs as much as the largest batch of plain jobs.
+                result = await self._core.submit(part, limits.BATCH_MAX_JOBS, remaining_s(context))
+                if isinstance(result, Rejected):
+                    raise result.error
 
     def _attach_caller(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
         caller = caller_of(context)

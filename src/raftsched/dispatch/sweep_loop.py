@@ -19,6 +19,8 @@ LIMIT = 4_000
 SCANNING_WAIT_S = 0.05
 REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
+# The pause after InternProfiles. Its profiles are unused until their batch arrives, so a sweep would undo its work.
+INTERNED_WAIT_S = 2.0
 # A step that removes nothing is *fruitless*. The pause after a sweep is about twenty times as long as its fruitless
 # steps took, and at least LEAST_PAUSE_S.
 LEAST_PAUSE_S = 10.0
@@ -29,6 +31,8 @@ FRUITLESS_STEPS_PER_REMOVAL = 10
 
 class SweepViews(Protocol):
     def sweep_is_due(self) -> bool: ...
+
+    def interned_ahead_index(self) -> int: ...
 
 
 class SweepLoop:
@@ -48,6 +52,8 @@ class SweepLoop:
         self._fruitless_steps = 0
         # The rows that the current sweep has removed.
         self._removed = 0
+        # The last InternProfiles for which the loop has paused.
+        self._interned_index = 0
 
     def step(self, now_s: float) -> float | None:
         """Proposes the next step if it is due.
@@ -57,6 +63,9 @@ class SweepLoop:
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         if not self._in_flight and self._machine.sweep_is_due():
+            if (index := self._machine.interned_ahead_index()) != self._interned_index:
+                self._interned_index, self._not_before_s = index, now_s + INTERNED_WAIT_S
+                return INTERNED_WAIT_S
             self._in_flight = True
             self._submit(command_pb2.Command(sweep=command_pb2.Sweep(limit=LIMIT)), LIMIT // 2, self._on_result)
         return None

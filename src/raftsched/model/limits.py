@@ -31,6 +31,8 @@ PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
+# A batch with more distinct settings has its profiles interned beforehand, this many in each log entry.
+INTERNED_AT_ONCE = 1_000
 # The most independent creates in one BulkCreateJobs call. It is below BATCH_MAX_JOBS, because each is a separate
 # command, and one response must have the results of all.
 BULK_MAX_REQUESTS = 1_000

@@ -117,6 +117,8 @@ class ApplyContext:
         self.token = 0
         # The index of the entry that is being applied.
         self.index = 0
+        # The index of the last InternProfiles that this process has applied. Only the sweep loop reads it.
+        self.interned_ahead_index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
         # The trace context of the command that is being applied; see rules/traces.py.

@@ -446,6 +446,10 @@ class Machine:
             self._context.writer.get(self._context.tables.meta, meta_keys.META_UNVERIFIED_SINCE) or b""
         )
 
+    def interned_ahead_index(self) -> int:
+        """Returns the index of the last entry that interned profiles for a coming batch, or 0."""
+        return self._context.interned_ahead_index
+
     def sweep_is_due(self) -> bool:
         """Whether the Sweep command has work: some interned profile, schedule or name may have become unused."""
         return sweep.is_due(self._context)

@@ -103,6 +103,10 @@ class Views:
     jobs: int = 0
     reclaim_due: bool = False
     sweep_due: bool = False
+    interned_index: int = 0
+
+    def interned_ahead_index(self) -> int:
+        return self.interned_index
 
     def sweep_is_due(self) -> bool:
         return self.sweep_due

@@ -38,3 +38,13 @@ def test_a_sweep_that_removed_much_is_soon_followed_by_the_next() -> None:
 
 def test_a_step_that_failed_is_tried_again() -> None:
     assert pause_after([Rejected(NoQuorum())]) == FAILED_WAIT_S
+
+
+def test_a_sweep_waits_for_the_batch_whose_profiles_were_just_interned() -> None:
+    clock, submitted = ManualClock(), Submitted()
+    loop = SweepLoop(machine=Views(sweep_due=True, interned_index=7), submit=submitted, clock=clock)
+    wait_s = loop.step(now_s := clock.now_s + LEAST_PAUSE_S)
+    assert wait_s
+    assert not submitted.commands
+    loop.step(now_s + wait_s)
+    assert submitted.commands

@@ -13,6 +13,7 @@ from typing import TypeVar
 from raftsched.api.access.guard import require_queues
 from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.resources import Resource, plan_all
+from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.schedules.tick_wait import wait_for_ticks
@@ -168,7 +169,7 @@ class Rollout:
 
         # Planning threads compete with the core thread for the GIL. Twenty of them at once would starve it.
         async with self._planners:
-            return await asyncio.to_thread(run)
+            return await run_until_abandoned(run)
 
 
 def _batches(steps: list[Step]) -> Iterator[list[Step]]:

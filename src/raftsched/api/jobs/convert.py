@@ -13,6 +13,7 @@ from hashlib import blake2b
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls import validate
+from raftsched.api.calls.abandonment import stop_if_abandoned
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
@@ -53,6 +54,10 @@ FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
 # The requested time of an interval without a start. No valid Timestamp is this early.
 _UNSET_MS = -(1 << 63)
+
+# The most ticks in one command, since each is a row to write. More than 1,000 schedules get shorter tick tables than
+# usual, which the leader extends sooner.
+COMMAND_MAX_TICKS = 64_000
 
 # The settings that apply only to jobs that run more than once.
 _RECURRING_SETTINGS = ("overlap", "overlap_limit", "catch_up")
@@ -158,6 +163,7 @@ class CommandBuilder:
 
         `waits_for` is set for a workflow step that has no schedule, and names its upstreams within the same command.
         """
+        stop_if_abandoned()
         kind = job.WhichOneof("schedule")
         profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
         if kind == "delay":
@@ -199,6 +205,7 @@ class CommandBuilder:
         # indexes into the command's lists of profiles and schedules. Now add the contents of those lists.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(with_length(shared))
+        _shorten_tick_tables(create.schedules)
         create.key_namespace = key_namespace
         create.key = key
         create.fingerprint = self._fingerprint.digest()
@@ -340,6 +347,14 @@ class CommandBuilder:
             self._create.schedules.append(self._known[serialized])
             index = self._schedule_indexes[serialized] = len(self._create.schedules)
         return index
+
+
+def _shorten_tick_tables(schedules: Sequence[command_pb2.NewSchedule]) -> None:
+    crons = [new for new in schedules if new.ticks_ms]
+    for new in crons:
+        if len(new.ticks_ms) > (share := COMMAND_MAX_TICKS // len(crons)):
+            del new.ticks_ms[share:]
+            new.final = False
 
 
 def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:

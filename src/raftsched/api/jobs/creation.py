@@ -5,9 +5,9 @@ thread, and handles retries of requests that are no longer valid. It also merges
 into one CreateEach command.
 """
 
-import asyncio
 from collections.abc import Callable, Sequence
 
+from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
@@ -109,7 +109,7 @@ async def creation_command(
 
 
 async def _run(make: Callable[[], command_pb2.Command], jobs: Sequence[job_pb2.Job]) -> command_pb2.Command:
-    return await asyncio.to_thread(make) if len(jobs) >= THREAD_FROM_JOBS or has_exclusions(jobs) else make()
+    return await run_until_abandoned(make) if len(jobs) >= THREAD_FROM_JOBS or has_exclusions(jobs) else make()
 
 
 def is_plain(command: command_pb2.Command) -> bool:

@@ -13,6 +13,7 @@ from functools import lru_cache
 from itertools import compress, repeat
 
 from raftsched.api.calls import validate
+from raftsched.api.calls.abandonment import stop_if_abandoned
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import (
@@ -137,6 +138,7 @@ class _PackedBuilder(CommandBuilder):
         The settings and the schedule are cached separately, since a batch has far fewer of each than combinations of
         both.
         """
+        stop_if_abandoned()
         kind, schedule, emptied = ("cron", cron, rest + _EMPTY_CRON) if cron else _split_schedule(rest)
         template, namespace = _template_without_schedule(emptied, has_concurrency_key)
         if template is None:

@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import JobsCreated, KeyConflict
+from raftsched.state.results import Done, JobsCreated, KeyConflict
 from raftsched.state.rules.creation.checks import (
     Profiles,
     check_jobs,
@@ -23,7 +23,7 @@ from raftsched.state.rules.creation.new_jobs import (
 from raftsched.state.rules.dependencies import new_edges, workflows
 from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
-from raftsched.store import id_columns
+from raftsched.store import arrays, id_columns
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import with_prefix
 
@@ -76,6 +76,19 @@ def apply_create_jobs(
     if command.key:
         idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)
+
+
+def apply_intern_profiles(context: ApplyContext, command: command_pb2.InternProfiles) -> Done:
+    """Interns and caches the profiles of a coming batch. Without it, a sweep removes them. Raises InvalidField."""
+    if not 1 <= len(command.profiles) <= limits.INTERNED_AT_ONCE:
+        raise InvalidField(f"must have 1–{limits.INTERNED_AT_ONCE:,} profiles", field="profiles")
+    check_profiles(command)
+    catalog = context.catalog
+    catalog.check_capacity(command.profiles)
+    catalog.columns(arrays.ints(catalog.intern_profiles([*dict.fromkeys(command.profiles)])))
+    catalog.marks.note_reference_dropped()
+    context.interned_ahead_index = context.index
+    return Done()
 
 
 def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:

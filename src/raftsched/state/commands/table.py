@@ -29,7 +29,7 @@ from raftsched.state.commands.backfill import apply_cancel_backfill, apply_creat
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution, apply_relay_cancel
-from raftsched.state.commands.create import apply_create_jobs
+from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
 from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
@@ -152,6 +152,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
     levels.LEVEL_4: {
         "fire": apply_fire,
+        "intern_profiles": apply_intern_profiles,
         "restrict_session": apply_restrict_session,
         "lease": apply_lease,
         "release": apply_release,

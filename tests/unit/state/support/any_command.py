@@ -146,6 +146,11 @@ class AnyCommand(AnyOrder):
         after = self.node.machine.handlers_of(session)
         assert (after.names, after.namespace) == (before.names, before.namespace or namespace)
 
+    @precondition(lambda self: self.node.machine.level > 3)
+    @rule(options=POLICIES)
+    def intern_profiles(self, options: dict[str, object]) -> None:
+        self.node.want(Done, command_pb2.InternProfiles(profiles=create_command(**as_profile(options)).profiles))
+
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:
         request = drawn_application(random.Random(seed), QUEUES[0])

@@ -35,7 +35,7 @@ Profiles = Sequence[command_pb2.Profile]
 _Names = dict[job_names.Name, int]
 
 
-def check_profiles(command: command_pb2.CreateJobs) -> Profiles:
+def check_profiles(command: command_pb2.CreateJobs | command_pb2.InternProfiles) -> Profiles:
     """Parses and validates the command's profiles. Raises InvalidField.
 
     The returned messages come from a cache, so callers must not modify them. Their tenant and concurrency key are
@@ -72,8 +72,9 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     return profile
 
 
-# Very many profiles differ only in tenant and concurrency key.
-@lru_cache(maxsize=2_048)
+# Very many profiles differ only in tenant and concurrency key. The cache holds the settings of the largest batch, from
+# its InternProfiles commands until its CreateJobs.
+@lru_cache(maxsize=16_384)
 def _valid_settings(data: bytes) -> tuple[command_pb2.Profile, int, bool]:
     """Returns the message, the size of its namespace, and whether it needs a concurrency key. Raises InvalidField."""
     profile = command_pb2.Profile.FromString(data)
