@@ -246,7 +246,11 @@ def job_name(job_row: bytes) -> str:
 
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
     """Packs a job's name and labels. The name's length is not included, because it belongs to the row's head."""
-    return name.encode() + b"".join([pack_labels(key.encode(), [value.encode()])[0] for key, value in sorted(labels)])
+    parts = [name.encode()]
+    for label, text in sorted(labels):
+        key, value = label.encode(), text.encode()
+        parts += len(key).to_bytes(), key, TEXT_LENGTH.pack(len(value)), value
+    return b"".join(parts)
 
 
 def pack_labels(key: bytes, values: Iterable[bytes]) -> list[bytes]:

@@ -55,9 +55,9 @@ _LENGTH = struct.Struct(">I")
 # The requested time of an interval without a start. No valid Timestamp is this early.
 _UNSET_MS = -(1 << 63)
 
-# The most ticks in one command, since each is a row to write. More than 1,000 schedules get shorter tick tables than
+# The most ticks in one command, since each is a row to write. More than 625 schedules get shorter tick tables than
 # usual, which the leader extends sooner.
-COMMAND_MAX_TICKS = 64_000
+COMMAND_MAX_TICKS = 40_000
 
 # The settings that apply only to jobs that run more than once.
 _RECURRING_SETTINGS = ("overlap", "overlap_limit", "catch_up")

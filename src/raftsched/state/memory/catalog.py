@@ -5,7 +5,7 @@ handler, queue and retry policy, together with its tenant and concurrency key (s
 state/commands/sweep.py removes the interned rows that nothing refers to any more.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
@@ -219,6 +219,22 @@ class Catalog(ProfileCache):
         self._writer.put(self._tables.schedule_ids, content, key)
         self._writer.put(self._tables.schedules, key, rows.SCHEDULE.pack(0) + serialized)
         return self.schedule(key), True
+
+    def add_schedules(self, users: Mapping[bytes, int]) -> dict[bytes, Schedule]:
+        """Interns those of the serialized schedules that are new, each with its number of jobs, and returns them."""
+        writer, contents = self._writer, {keys.content(serialized): serialized for serialized in users}
+        for content, _ in writer.get_many(self._tables.schedule_ids, contents):
+            del contents[content]
+        numbers = range(self._state.schedules + 1, self._state.schedules + 1 + len(contents))
+        self._state.schedules += len(contents)
+        self.marks.keep(sweep_rows.SCHEDULE, numbers)
+        new, schedule_keys = contents.values(), [*map(keys.pack_small_id, numbers)]
+        writer.put_each(self._tables.schedule_ids, [*contents], schedule_keys)
+        writer.put_each(self._tables.schedules, schedule_keys, [rows.SCHEDULE.pack(users[one]) + one for one in new])
+        return {
+            serialized: Schedule(number, message, message.every_ms, message.end_ms)
+            for serialized, number, message in zip(new, numbers, map(command_pb2.Schedule.FromString, new), strict=True)
+        }
 
     def is_shared(self, queue: int) -> bool:
         """Whether a queue may have had jobs of more than one lane.

@@ -49,11 +49,11 @@ class TickTableVersions:
         self._writer.put(self._tables.meta, meta_keys.meta_tick_table(schedule.id), row.pack())
         self._note(schedule, row)
 
-    def used(self, schedule: Schedule) -> None:
-        """Starts tracking a schedule that a job now uses, with the versions of its existing table."""
+    def used(self, schedule: Schedule, row: meta_rows.TickTableRow | None = None) -> None:
+        """Starts tracking a schedule that a job now uses, with the versions of its table, if known in `row`."""
         for key in calendar_keys(schedule):
             self._users.setdefault(key, set()).add(schedule.id)
-        self._note(schedule, self.of(schedule.id))
+        self._note(schedule, row or self.of(schedule.id))
 
     def unused(self, schedule: Schedule) -> None:
         for key in calendar_keys(schedule):
@@ -115,7 +115,7 @@ class TickTableVersions:
 
 def calendar_keys(schedule: Schedule) -> list[bytes]:
     """Returns the keys of the calendars that a schedule refers to."""
-    return [keys.calendar(use.namespace, use.calendar) for use in schedule.message.calendars]
+    return [keys.calendar(use.namespace, use.calendar) for use in schedule.message.calendars[:]]
 
 
 def newest(calendars: Iterable[bytes | None]) -> int:

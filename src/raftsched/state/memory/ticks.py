@@ -113,6 +113,25 @@ class TickTables:
             self.next_ticks.remember(schedule.id, schedule.message)
         return int(before)
 
+    def begin(self, tables: list[tuple[Schedule, list[int], meta_rows.TickTableRow]]) -> None:
+        """Does the work of `use` and `replace` for the results of `Catalog.add_schedules`, with nothing to read."""
+        tick_keys: list[bytes] = []
+        numbers: list[bytes] = []
+        from_one = id_columns.pack_id_range(1, max(len(ticks_ms) for _, ticks_ms, _ in tables))
+        versions = {}
+        for schedule, ticks_ms, rules in tables:
+            self.next_ticks.remember(schedule.id, schedule.message)
+            self.rules.used(schedule, None if schedule.every_ms else rules)
+            if schedule.every_ms:
+                continue
+            versions[meta_keys.meta_tick_table(schedule.id)] = rules.pack()
+            tick_keys += [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms]
+            numbers += from_one[: len(ticks_ms)]
+            if not rules.is_final:
+                self._plan_at(schedule.id, _runs_low_ms(*ticks_ms[-2:]) if len(ticks_ms) > 1 else 0)
+        self._writer.put_each(self._tables.meta, [*versions], [*versions.values()])
+        self._writer.put_many(self._tables.ticks, tick_keys, numbers, append=True)
+
     def early_ms(self, schedule: int) -> int:
         """Returns the most by which jitter makes any current or former job of the schedule due before its tick.
 
@@ -261,10 +280,13 @@ class TickTables:
             if cursor.prev():
                 number, tick_ms = keys.unpack_tick(cursor.key())
                 only_one_left_ms = tick_ms if number == schedule.id else 0
-            need_ms = max(0, min(last_ms - EXTEND_BEFORE_MS, only_one_left_ms) - self.early_ms(schedule.id))
-        if self._need_ms.get(schedule.id) != need_ms:
-            self._need_ms[schedule.id] = need_ms
-            heapq.heappush(self._needs, (need_ms, schedule.id))
+            need_ms = max(0, _runs_low_ms(only_one_left_ms, last_ms) - self.early_ms(schedule.id))
+        self._plan_at(schedule.id, need_ms)
+
+    def _plan_at(self, schedule: int, need_ms: int) -> None:
+        if self._need_ms.get(schedule) != need_ms:
+            self._need_ms[schedule] = need_ms
+            heapq.heappush(self._needs, (need_ms, schedule))
             if len(self._needs) > 2 * len(self._need_ms):
                 # The heap is rebuilt once more than half of its items are stale. Otherwise only `needs` removes stale
                 # items, and only the leader calls it, so the heap would keep growing on a follower.
@@ -446,6 +468,11 @@ class Timetable:
             schedule, tick_ms = keys.unpack_tick(cursor.key())
             before_ms = tick_ms if schedule == self._schedule else 0
         return latest_ms, before_ms, number
+
+
+def _runs_low_ms(last_but_one_ms: int, last_ms: int) -> int:
+    """Returns the time from which a table that ends with these ticks needs extending."""
+    return max(0, min(last_ms - EXTEND_BEFORE_MS, last_but_one_ms))
 
 
 def _seek_last(cursor: lmdb.Cursor[bytes], schedule: int) -> bool:

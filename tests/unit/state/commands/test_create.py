@@ -1,6 +1,9 @@
+from pathlib import Path
+
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.results import JobsCreated, KeyConflict
@@ -217,3 +220,21 @@ def garbled(part: str) -> command_pb2.CreateJobs:
 )
 def test_a_malformed_create_is_refused_whole(node: Node, command: command_pb2.CreateJobs) -> None:
     node.refused(InvalidField, command)
+
+
+def test_new_schedules_are_stored_together_as_they_are_one_by_one(tmp_path: Path) -> None:
+    command, found = create_command(2, every_ms=MINUTE_MS), []
+    for number, (count, first) in enumerate([(1, 1), (3, -5), (30, -1), (2, 60), (2, 60), (9, 1)]):
+        schedule = command_pb2.Schedule(expression=f"* * * * * #{count}").SerializeToString()
+        rules = command_pb2.TickRules(time_zone_database=f"202{number}a")
+        command.schedules.add(schedule=schedule, ticks_ms=minutely(count, first), final=count in (3, 9), rules=rules)
+        command.jobs.add(schedule=len(command.schedules))
+    for level in (levels.LEVEL_3, levels.LEVEL_4):
+        node = Node(tmp_path / str(level), level=level)
+        node.want(JobsCreated, command)
+        ticks = node.machine._context.ticks
+        tables = [node.table(name) for name in ("schedules", "schedule_ids", "ticks", "jobs", "awaiting_ticks")]
+        versions = [ticks.rules.of(number) for number in range(1, 7)], ticks.rules.outdated("2020a", 9)
+        found.append((tables, versions, ticks._need_ms, node.machine.next_deadline_ms()))
+        node.machine.close()
+    assert found[0] == found[1]

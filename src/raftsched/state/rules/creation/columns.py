@@ -3,7 +3,8 @@
 Reading a protobuf field costs more than processing its value, so each field is read only once.
 """
 
-from collections.abc import Sequence
+import struct
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import add
@@ -56,7 +57,7 @@ def columns(command: command_pb2.CreateJobs) -> JobColumns:
         [job.due_ms for job in jobs],
         [job.name for job in jobs],
         [job.payload for job in jobs],
-        [_labels_of_job(number, job) if job.labels else b"" for number, job in enumerate(jobs)],
+        [_labels_of_job(number, job.labels) if job.labels else b"" for number, job in enumerate(jobs)],
         frozenset(number for number in command.delayed if number < len(jobs)),
     )
 
@@ -84,14 +85,14 @@ def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
     )
 
 
-def _labels_of_job(number: int, job: command_pb2.NewJob) -> bytes:
-    labels = [*job.labels.items()]
-    if any(len(key.encode()) > _LABEL_MAX_BYTES or len(value.encode()) > _VALUE_MAX_BYTES for key, value in labels):
+def _labels_of_job(number: int, labels: Mapping[str, str]) -> bytes:
+    try:
+        return rows.pack_job_tail("", [(key, labels[key]) for key in labels])
+    except (OverflowError, struct.error):
         raise InvalidField(
             f"a label's key may have at most {_LABEL_MAX_BYTES} bytes, and its value {_VALUE_MAX_BYTES}",
             field=f"jobs[{number}].labels",
-        )
-    return rows.pack_job_tail("", labels)
+        ) from None
 
 
 def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:

@@ -4,8 +4,10 @@ Profiles (job settings) and schedules are interned first: each distinct value is
 by id.
 """
 
+from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass
+from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -19,6 +21,8 @@ from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_rows
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
+
+_shared_row = lru_cache(maxsize=16)(meta_rows.TickTableRow)
 
 
 @dataclass(slots=True)
@@ -36,7 +40,7 @@ def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_
 
     `is_final` means that the schedule has no ticks beyond those in the table.
     """
-    return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
+    return _shared_row(is_final, rules.calendars_version, rules.time_zone_database)
 
 
 def intern_profiles(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs) -> list[int]:
@@ -54,11 +58,14 @@ def intern_schedules(
 ) -> list[InternedSchedule | None]:
     """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
     counts = Counter(jobs.schedules)
+    added = (
+        _add_new_schedules(context, command, counts) if command.schedules and context.level >= levels.LEVEL_4 else {}
+    )
     pending: list[InternedSchedule | None] = []
     for number, new in enumerate(command.schedules, 1):
         count = counts[number]
-        if not count:
-            pending.append(None)
+        if not count or number in added:
+            pending.append(added.get(number))
             continue
         schedule, _ = context.catalog.intern_schedule(new.schedule)
         users_before = context.ticks.use(schedule, count)
@@ -69,6 +76,29 @@ def intern_schedules(
             first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
         pending.append(InternedSchedule(schedule, first_tick_ms, count))
     return pending
+
+
+def _add_new_schedules(
+    context: ApplyContext, command: command_pb2.CreateJobs, counts: Counter[int]
+) -> dict[int, InternedSchedule]:
+    """Stores the schedules that are not interned yet as one batch. Returns them by their one-based positions."""
+    asked, positions = command.schedules[:], dict[bytes, int]()
+    for number in sorted(counts.keys() - {0}):
+        positions.setdefault(asked[number - 1].schedule, number)
+    schedules = context.catalog.add_schedules({serialized: counts[number] for serialized, number in positions.items()})
+    added, tables = {}, []
+    for serialized, schedule in schedules.items():
+        new = asked[(number := positions[serialized]) - 1]
+        tables.append((schedule, ticks_ms := new.ticks_ms[:], tick_table(new.rules, is_final=new.final)))
+        at = bisect_right(ticks_ms, context.now_ms)
+        added[number] = InternedSchedule(schedule, ticks_ms[at] if at < len(ticks_ms) else None, counts[number])
+    if tables:
+        context.ticks.begin(tables)
+    for one in added.values():
+        if one.first_tick_ms is None and not one.schedule.every_ms:
+            # If the schedule is over, this has its jobs completed.
+            context.ticks.has_ended(one.schedule)
+    return added
 
 
 def write_jobs(
