@@ -522,6 +522,7 @@ def restamp(bench: Bench) -> int:
 # The tenant and the concurrency key of each lane of a backlog, by the lane's number.
 BACKLOGS: dict[str, Callable[[int], tuple[int, int]]] = {
     "backlog_with_a_key_each": lambda number: (0, number),
+    "backlog_with_a_tenant_each": lambda number: (number, number),
     "backlog_of_1000_tenants": lambda number: (number // 1_000, number),
     "backlog_sharing_200_keys": lambda number: divmod(number, 200),
     "backlog_sharing_2000_keys": lambda number: divmod(number, 2_000),

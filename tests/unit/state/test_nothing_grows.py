@@ -27,7 +27,14 @@ from tests.unit.state.support.row_counts import counting_rows
 SIZE = 30
 
 # The commands and loops that may cost more, each with its reason.
-MAY_GROW: dict[str, str] = {}
+MAY_GROW = {
+    "put_grant": "copies the grants in memory, of which there are at most GRANTS_MAX",
+    "proposed sweep": "scans all references after one was dropped, in bounded steps, and then pauses",
+    "proposed reclaim": "searches the history for executions with a retention of their own, in bounded steps",
+    "node.alerts.job_watch": "checks each job under a timed alert rule once in each term, in bounded steps",
+}
+# Loops look for new work after each entry. They may read this many rows for each further entry of the larger store.
+ROWS_PER_ENTRY = 15
 # The commands whose examples need not write.
 READ_ONLY = {"relay_cancel", "set_level"}
 
@@ -46,7 +53,7 @@ def cost_of_command(grown: Grown, name: str) -> tuple[int, int]:
     """Returns the rows and the function calls of a node's first command. Calls show the work on memory."""
     command, rows, results = wrapped(grown.examples[name]), [], []
     command.origin, command.request = 1, 1 << 40
-    entry = command_pb2.Entry(now_ms=START_MS, commands=[command.SerializeToString()]).SerializeToString()
+    entry = command_pb2.Entry(now_ms=START_MS + 1, commands=[command.SerializeToString()]).SerializeToString()
     store = Store(grown.directory, map_size=1 << 30)
 
     def apply() -> None:
@@ -55,7 +62,7 @@ def cost_of_command(grown: Grown, name: str) -> tuple[int, int]:
 
     with closing(Machine(store, node_id=1)) as machine, counting_rows(rows.append):
         calls = calls_of(apply)
-    assert not isinstance(results[0][1], Rejected), name
+    assert not isinstance(results[0][1], Rejected), f"{name}: {results}"
     assert machine.dirty_ops or name in READ_ONLY, f"{name} has written nothing"
     return sum(rows), calls
 
@@ -79,8 +86,8 @@ def running_loop() -> str:
     return str(module.removeprefix("raftsched."))
 
 
-def rows_by_loop(grown: Grown, directory: Path) -> Counter[str]:
-    """Counts the rows of a lone node's first minutes as leader."""
+def rows_by_loop(grown: Grown, directory: Path) -> tuple[Counter[str], int]:
+    """Counts the rows and the entries of a lone node's first minutes as leader."""
     rows: Counter[str] = Counter()
     now_s = 0.0
 
@@ -93,18 +100,20 @@ def rows_by_loop(grown: Grown, directory: Path) -> Counter[str]:
 
     shutil.copytree(grown.directory, directory / "state")
     engine = open_engine(directory, clock_type=Clock)
+    first_index = engine.machine.applied_index
     try:
         with counting_rows(lambda count: rows.update({running_loop(): count})):
             while now_s < 150:
                 now_s += max(engine.step(), 0.001)
     finally:
         engine.close(commit=False)
-    return rows
+    return rows, engine.machine.applied_index - first_index
 
 
 def test_no_background_loop_grows_with_the_store(stores: list[Grown], tmp_path: Path) -> None:
-    small, large = (rows_by_loop(one, tmp_path / one.directory.name) for one in stores)
+    (small, few), (large, many) = (rows_by_loop(one, tmp_path / one.directory.name) for one in stores)
     assert small["proposed fire"]
     assert small["dispatch.leader_duties"]
-    grown = {name: (small[name], rows) for name, rows in large.items() if rows > 2 * small[name]}
+    polled = ROWS_PER_ENTRY * max(0, many - few)
+    grown = {name: (small[name], rows) for name, rows in large.items() if rows > 2 * small[name] + polled}
     assert grown.keys() == MAY_GROW.keys() - OPERATIONS.keys(), grown

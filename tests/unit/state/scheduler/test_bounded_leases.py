@@ -1,5 +1,6 @@
 """The cost of a lease follows what it takes, not the number of lanes or blocks that wait."""
 
+import random
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
@@ -11,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.scheduler import blocks, cursors, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.call_counts import calls_of
-from tests.unit.state.support.machines import Node, create_command
+from tests.unit.state.support.machines import QUEUE, Node, create_command
 from tests.unit.state.support.workers import open_with
 
 
@@ -107,3 +108,45 @@ def test_many_cursors_of_a_former_worker_group_go_with_their_tenants(
     assert len(node.table("ready_cursors")) > 20
     node.lease(node.open_session())
     assert not node.table("ready_cursors")
+
+
+def run_with_shared_keys(node: Node, rng: random.Random) -> None:
+    sessions, held = [open_with(node, *handlers) for handlers in ("fg", "f", "g")], []
+    for _ in range(80):
+        tenants = rng.sample(names(12), rng.randint(1, 12))
+        keyed = {"concurrency_key": rng.choice("abcdef"), "concurrency_limit": rng.choice([1, 1, 3])}
+        settings = {"handler": rng.choice("fg"), "priority": rng.choice([0, 0, 1]), **rng.choice([keyed] * 5 + [{}])}
+        node.create(len(tenants), tenants=tenants, **settings)
+        node.fire()
+        if rng.random() < 0.2:
+            of_tenant = {"scope": limit_pb2.LIMIT_SCOPE_TENANT, "name": tenants[0], "weight": rng.randint(1, 3)}
+            of_handler = {"scope": limit_pb2.LIMIT_SCOPE_HANDLER, "name": "f", "weight": 1}
+            node.do(
+                command_pb2.PutLimit(concurrency=rng.choice([1, 2, 9]), **rng.choice([of_tenant] * 3 + [of_handler]))
+            )
+        session, limit = rng.choice(sessions), rng.choice([1, 4, 50])
+        held.append(node.lease(session, limit))
+        assert len(held[-1].executions) == limit or not node.machine.leasable(QUEUE, node.machine.handlers_of(session))
+        while held and rng.random() < 0.6:
+            block = held.pop(rng.randrange(len(held)))
+            rng.choice([node.ack, node.release])(block.token, block.executions)
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))])
+def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    bounds = ("MOST_UNTHROTTLED_AT_ONCE", "MOST_OPEN_SHARERS", "MOST_ON_DEMAND")
+    for name in bounds:
+        monkeypatch.setattr(tenant_queues, name, seed % 3)
+    run_with_shared_keys(node, random.Random(seed))
+    for name in bounds:
+        monkeypatch.setattr(tenant_queues, name, 1_000)
+    other = Node(tmp_path / "other")
+    for number, entry in enumerate(node.entries):
+        other.apply(entry)
+        if number % 50 == 0:
+            other.machine.commit()
+            other.reopen()
+    other.machine.close()
+    assert other.machine.digest == node.machine.digest

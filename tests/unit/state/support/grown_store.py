@@ -36,7 +36,7 @@ OPERATIONS = {one.name: one.message_type for one in command_pb2.Command.DESCRIPT
 # The name of the calendar, limit, grant and so on that the examples address.
 _NAME = "n0"
 _TICKS_MS = minutely(5, first=600)
-_BULK_ACTION = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_PAUSE_JOBS).SerializeToString()
+_BULK_ACTION = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_PAUSE_JOBS, newest_id=1).SerializeToString()
 # Each example asks for this much work, which even the smallest store has.
 _LIMIT = 5
 
@@ -133,6 +133,9 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     dead, failed, block = (node.lease(session, count, "own") for count in (1, 1, _LIMIT))
     node.fail(dead.token, dead.executions, permanent=True)
     node.fail(failed.token, failed.executions)
+    # Under ALLOW, a cancel, update or delete searches the job's own latest 1,000 runs. They get a job without any, and
+    # test_growth.py varies the history.
+    plain, deleted = node.create(2, ticks_ms=_TICKS_MS)
     (one_off, *_) = node.create(_LIMIT)
     graph = graph_command([[], [0]], names="ab", every_ms=DAY_MS, due_ms=START_MS + DAY_MS)
     usual = _usual_values(node, job, block) | {"workflow": {"id": node.want(JobsCreated, graph).job_ids[0]}}
@@ -141,6 +144,8 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     _do(
         node,
         spare,
+        _filled(OPERATIONS["test_alert_channel"], usual),
+        command_pb2.DeleteJob(job=deleted),
         put_rule(min(IMMEDIATE_KINDS), name=_NAME),
         command_pb2.CreateBulkAction(action=_BULK_ACTION, key="first", fingerprint=bytes(16)),
         command_pb2.PauseJob(job=one_off),
@@ -151,19 +156,20 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
     special: dict[str, Any] = {
         "create_jobs": create_command(2, names="ab", key="new", ticks_ms=_TICKS_MS, expression="@daily", tenant="new"),
         "create_each": command_pb2.CreateEach(create=create_command(), keys=bytes(32), fingerprints=bytes(16)),
-        "update_job": update(node, job, priority=7, payload=b"other", overlap=job_pb2.OVERLAP_POLICY_ALLOW),
+        "update_job": update(node, plain, priority=7, payload=b"other"),
         "ensure": _deployment(node, ["new"])[0],
-        "create_backfill": backfills.create(node, job, backfills.earlier(_LIMIT, until=10_000)),
+        "create_backfill": backfills.create(node, plain, backfills.earlier(_LIMIT)),
         "put_calendar": calendars.put("2031-01-01", name="new"),
         "put_alert_rule": put_rule(min(IMMEDIATE_KINDS)),
-        "put_alert_channel": put_channel(),
+        "put_alert_channel": {"channel": {"name": "new", "email": "new@example.com"}},
         "report_alerts": alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1, resolved=[1]),
         "put_grant": _grant("new"),
         "revoke_grant": {"namespace": ""},
         "open_session": {"namespace": ""},
         "ack": {"started_ms": times, "ended_ms": times},
         "fail": {"blocks": []},
-        "cancel_job": {"dropped": []},
+        "cancel_job": {"job": plain, "dropped": []},
+        "delete_job": {"job": plain},
         "resume_job": {"job": one_off},
         "reschedule_job": {"job": one_off + 1},
         "retry_now": {"job": 0, "execution": failed.executions[0]},
@@ -204,7 +210,10 @@ def _usual_values(node: Node, job: int, block: Leased) -> dict[str, Any]:
         "queue": QUEUE,
         "queues": [QUEUE],
         "handlers": ["other"],
-        "channel": "ops",
+        "channel": _NAME,
+        "attempt": 1,
+        "address": "127.0.0.1:7101",
+        "sequence": 1,
         "limit": _LIMIT,
         "level": levels.HIGHEST,
         "shards": ALL_SHARDS,
