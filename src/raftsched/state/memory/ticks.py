@@ -128,7 +128,8 @@ class TickTables:
             tick_keys += [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms]
             numbers += from_one[: len(ticks_ms)]
             if not rules.is_final:
-                self._plan_at(schedule.id, _runs_low_ms(*ticks_ms[-2:]) if len(ticks_ms) > 1 else 0)
+                *_, last_but_one_ms, last_ms = 0, 0, *ticks_ms
+                self._plan_at(schedule.id, _runs_low_ms(last_but_one_ms, last_ms))
         self._writer.put_each(self._tables.meta, [*versions], [*versions.values()])
         self._writer.put_many(self._tables.ticks, tick_keys, numbers, append=True)
 

@@ -41,15 +41,9 @@ class Kind:
     count: int = 0
     throttled_count: int = 0
     # Every unthrottled tenant with an open lane of this kind is in one of these two, which may have other tenants too.
-    # The set has at most MOST_ON_DEMAND members, which `TenantQueues.next_tenant_with` moves to the ring.
+    # New lanes fill the set up to MOST_ON_DEMAND, and `TenantQueues.next_tenant_with` moves it to the ring.
     tenants: Ring = field(default_factory=Ring)
     unsorted_tenants: set[int] = field(default_factory=set)
-
-    def add_tenant(self, tenant: int) -> None:
-        if len(self.unsorted_tenants) < MOST_ON_DEMAND:
-            self.unsorted_tenants.add(tenant)
-        elif tenant not in self.unsorted_tenants and tenant not in self.tenants:
-            self.tenants.add(tenant)
 
 
 class TenantQueue:
@@ -243,7 +237,10 @@ class TenantQueues:
         if not queue.open_lanes.size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
         queue.open_lanes.add(lane)
-        kind.add_tenant(queue.tenant)
+        if len(kind.unsorted_tenants) < MOST_ON_DEMAND:
+            kind.unsorted_tenants.add(queue.tenant)
+        elif queue.tenant not in kind.unsorted_tenants and queue.tenant not in kind.tenants:
+            kind.tenants.add(queue.tenant)
 
     def _close(self, queue: TenantQueue, kind: Kind, lane: int) -> None:
         queue.open_lanes.remove(lane)
@@ -282,7 +279,7 @@ class TenantQueues:
             self.open_tenants.add(tenant)
         for kind, count in self._open_counts(queue).items():
             kind.throttled_count -= count
-            kind.add_tenant(tenant)
+            kind.unsorted_tenants.add(tenant)
 
     def unthrottle_kind(self, kind: int) -> None:
         if kind in self.kinds:
