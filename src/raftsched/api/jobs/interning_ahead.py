@@ -1,7 +1,7 @@
 """Moves the costly part of a very diverse batch out of its log entry, into InternProfiles commands before it.
 
 New settings, such as a queue for each job, cost the core thread twenty times as much as the job itself. The batch's own
-command is unchanged. So it stays atomic, and is merely slower if an earlier command is lost.
+command is unchanged. So it stays atomic, and is merely slower if a sweep removes the profiles first.
 """
 
 from raftsched.internal.v1 import command_pb2
