@@ -45,3 +45,9 @@ async def wait(context: Context, _payload: bytes) -> None:
 def timed(context: Context, _payload: bytes) -> None:
     """Records the start under the scheduled time in ms, instead of the execution id. bench.steady uses this."""
     record_start(round(context.scheduled_for.timestamp() * 1_000))
+
+
+@app.handler("of_job", inline=True)
+def of_job(context: Context, _payload: bytes) -> None:
+    """Records the start under the job's id. bench.outage uses this."""
+    record_start(context.job_id)

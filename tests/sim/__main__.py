@@ -22,6 +22,7 @@ def main() -> int:
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then correct them")
     kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
+    kind.add_argument("--outages", action="store_true", help="stop all nodes for minutes to years, again and again")
     parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to test Raft quickly")
     parser.add_argument("--keep-going", action="store_true", help="continue after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
@@ -37,7 +38,13 @@ def main() -> int:
         seeds = (given.seed,)
     return run(
         run_seeds(
-            seeds, given.minutes, given.jobs, mixed=given.mixed, corrected=given.corrected, consensus=given.consensus
+            seeds,
+            given.minutes,
+            given.jobs,
+            mixed=given.mixed,
+            corrected=given.corrected,
+            consensus=given.consensus,
+            outages=given.outages,
         ),
         keep_going=given.keep_going,
         quiet=given.quiet,

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from raftsched.model.retention import RetentionSettings
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Outcome, Settings, simulate
 from tests.sim.world.timeline import Violation
@@ -33,13 +34,14 @@ class SeedResult:
         )
 
 
-def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool) -> SeedResult:
+def run_seed(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool, outages: bool) -> SeedResult:
     """Runs one seed, and returns any exception as a violation."""
     began_s = time.process_time()
     if not gc.get_freeze_count():
         # Without this, every collection would scan all imported modules again.
         gc.freeze()
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
+    settings = for_outages(settings) if outages else settings
     try:
         outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
     except Violation as error:
@@ -68,11 +70,25 @@ def for_consensus(seed: int, settings: Settings) -> Settings:
     )
 
 
+def for_outages(settings: Settings) -> Settings:
+    """Returns settings for `--outages`: the seed's nodes and faults, without clients or retention."""
+    return Settings(
+        nodes=settings.nodes,
+        clients=0,
+        fault_s=settings.fault_s,
+        plan=settings.plan,
+        log_keep_entries=settings.log_keep_entries,
+        round_us=settings.round_us,
+        retention=RetentionSettings(age_ms=0, request_id_age_ms=0),
+        has_outages=True,
+    )
+
+
 def run_seeds(
-    seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool
+    seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool, outages: bool
 ) -> Iterator[SeedResult]:
     """Yields the result of each seed, in order of completion."""
-    one = partial(run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus)
+    one = partial(run_seed, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus, outages=outages)
     if jobs <= 1:
         yield from map(one, seeds)
         return

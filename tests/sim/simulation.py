@@ -34,6 +34,7 @@ from tests.sim.checks.searches import check_searches
 from tests.sim.checks.witness import Witness
 from tests.sim.faults.backlogs import small_backlogs, small_sweeps
 from tests.sim.faults.corrections import AHEAD_MS, Corrections
+from tests.sim.faults.outages import Outages
 from tests.sim.faults.plan import GROUPS, FaultPlan, Faults
 from tests.sim.faults.upgrades import Upgrades
 from tests.sim.world.loop import SimLoop
@@ -91,6 +92,8 @@ class Settings:
     upgrade_share: float = 0.0
     # How far all clocks are ahead for a while, before they are corrected.
     ahead_ms: int = 0
+    # Whether all nodes stop for long times; see outages.py.
+    has_outages: bool = False
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
     pauses_queues: bool = False
@@ -258,6 +261,9 @@ class Simulation:
             if settings.ahead_ms
             else None
         )
+        self._outages = (
+            Outages(self.nodes, self.timeline, self._rng("outages"), settings.fault_s) if settings.has_outages else None
+        )
         self._access_admin = AccessAdmin(self.nodes, self.timeline, self._rng("keeper"))
         self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
         self._readers = Readers(self.nodes, self.timeline, self.witness, self._rng("readers"))
@@ -418,6 +424,8 @@ class Simulation:
         timeline.note("ends", 0, engine.machine.digest.hex())
         if self._corrections:
             return self._corrections.check(StateView(engine.machine, engine.store))
+        if self._outages:
+            return self._outages.check(StateView(engine.machine, engine.store))
         if self.settings.has_deployments:
             return deployments.check_deployments(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
@@ -472,6 +480,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         at = simulation.timeline.now_s
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
         again += " --mixed" if simulation.settings.upgrade_share else ""
+        again += " --outages" if simulation.settings.has_outages else ""
         again += " --corrected" if simulation.settings.ahead_ms else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"

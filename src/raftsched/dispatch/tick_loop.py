@@ -3,18 +3,25 @@
 Each schedule has a *tick table* in the state (state/memory/ticks.py). The loop proposes ExtendTicks when a table is
 running out, and ReplaceTicks when a calendar or the tz database has changed. Only the leader evaluates schedules, so
 all nodes use the same ticks. The loop runs on the core thread.
+
+After an outage the loop jumps over the ticks that no job can run: it counts them, and omits them from the table. The
+tables that end earliest go first, so every schedule makes its jump before any gets more ticks near the present.
 """
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
-from raftsched.dispatch.passed_ticks import Jump, PassedTicks
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
-from raftsched.model.schedule import TickBatch, more_ticks
+from raftsched.model.limits import DAY_MS, MINUTE_MS, SECOND_MS
+from raftsched.model.recurrence import CronSchedule
+from raftsched.model.schedule import EXTEND_TICKS, MIN_TICKS, TickBatch, more_ticks
+from raftsched.model.tick_range import TickRange
 from raftsched.model.zones import TZDATA, ZoneData
+from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
 from raftsched.state.results import Result
 from raftsched.state.rules.occurrences.calendars import cron_schedule, tick_rules
 from raftsched.store.meta import meta_rows
@@ -22,16 +29,17 @@ from raftsched.store.meta.rewind_rows import RewindRow
 
 logger = logging.getLogger(__name__)
 
-# The most schedules with a command in flight. Evaluating one usually takes a few milliseconds of the core thread.
+# The bounds of the commands in flight: their ticks, counted in full batches, and their number.
 AT_ONCE = 8
+SCHEDULES_IN_FLIGHT = 128
 # A *candidate* is a time that a cron expression matches, before exclusions and calendars are applied. If those reject
 # most candidates, evaluating one schedule can take 100 ms. The leader sends no Raft heartbeats during a step, so a step
 # ends once it has examined this many.
 CANDIDATES_PER_STEP = 10_000
-# The most schedules that one step reads, which takes about 5 ms; a hundred thousand tables may run out together. It is
-# far more than AT_ONCE, because a step must be able to skip schedules whose ticks from an outage are still being
-# counted (passed_ticks.py).
-SCHEDULES_PER_STEP = 500
+# One jump covers at most this time, which bounds the work of counting. A longer outage takes several commands.
+JUMP_MAX_MS = 400 * DAY_MS
+# A jump brings about a minute of coming ticks, and this many more. A full batch would delay the other schedules.
+TICKS_AFTER_JUMP = 12
 # Only ticks at least this far in the future are replaced. A scan must then find the jobs that wait for a replaced tick,
 # and give them the new one, before the old one is due.
 REPLACE_MARGIN_MS = 60_000
@@ -57,6 +65,19 @@ class ScheduleNeed(Protocol):
     def rules(self) -> meta_rows.TickTableRow: ...
     @property
     def early_ms(self) -> int: ...
+    @property
+    def lookback(self) -> Lookback: ...
+    @property
+    def pin_ms(self) -> int: ...
+
+
+class _Jump(NamedTuple):
+    """How a table continues: with up to `limit` ticks after `after_ms`. The other fields are those of ExtendTicks."""
+
+    after_ms: int
+    limit: int = EXTEND_TICKS
+    omitted: int = 0
+    before_omitted_ms: int = 0
 
 
 class TickViews(MachineViews, Protocol):
@@ -94,25 +115,24 @@ class TickLoop:
         self._clock = clock
         self._on_result = on_result
         self._zones = zones
-        # The schedules with a command in flight. Invariant: there are at most AT_ONCE.
-        self._in_flight: set[int] = set()
+        # By schedule with a command in flight: the number of ticks in that command.
+        self._in_flight: dict[int, int] = {}
         # By schedule whose last search found no tick: the time that it reached, and the monotonic time of the next
         # search.
         self._searched: dict[int, tuple[int, float]] = {}
-        self._passed = PassedTicks()
         # The number of rewinds of the replicated clock, as last seen.
         self._clock_epoch = 0
-        # The candidate times examined in this step, apart from those that `_passed` has examined.
+        # The candidate times examined in this step.
         self._candidates = 0
 
     def step(self) -> None:
         """Proposes ticks for some of the schedules that need them. The others wait for a later step."""
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         if self._clock_epoch != self._machine.rewind.epoch:
-            # The replicated clock has been rewound, so the saved progress of searching for ticks, and of counting
-            # passed ticks, refers to wrong times.
-            self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
-        self._passed.begin_step(has_asked_for_all=not self._is_spent())
+            # The replicated clock has been rewound, so the saved progress of searching for ticks refers to wrong times.
+            self._clock_epoch, self._searched = self._machine.rewind.epoch, {}
+        if self._is_full():
+            return
         self._candidates = 0
         # `_searched` has the schedules whose last search found no tick, each with the time of its next search. An entry
         # that is overdue by FORGET_SEARCH_AFTER_S belongs to a schedule that is no longer in use, and is dropped.
@@ -120,7 +140,7 @@ class TickLoop:
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
         # The schedules in `_searched` may be skipped until their next search is due. That many more schedules are
         # fetched, so that the skipped ones cannot crowd out the others.
-        for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_PER_STEP + len(self._searched)):
+        for need in self._machine.schedules_to_extend(now_ms, SCHEDULES_IN_FLIGHT + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):
             self._try(need, now_ms)
@@ -128,7 +148,10 @@ class TickLoop:
             self._on_result()
 
     def _is_spent(self) -> bool:
-        return self._candidates + self._passed.candidates >= CANDIDATES_PER_STEP
+        return self._candidates >= CANDIDATES_PER_STEP
+
+    def _is_full(self) -> bool:
+        return len(self._in_flight) >= SCHEDULES_IN_FLIGHT or sum(self._in_flight.values()) >= AT_ONCE * EXTEND_TICKS
 
     def _try(self, need: ScheduleNeed, now_ms: int) -> None:
         try:
@@ -140,7 +163,7 @@ class TickLoop:
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 
     def _work_on(self, need: ScheduleNeed, now_ms: int) -> None:
-        if len(self._in_flight) >= AT_ONCE or need.schedule_id in self._in_flight or self._is_spent():
+        if need.schedule_id in self._in_flight or self._is_spent() or self._is_full():
             return
         searched_ms, not_before_s = self._searched.get(need.schedule_id, (0, 0.0))
         if self._clock.monotonic() < not_before_s:
@@ -153,13 +176,11 @@ class TickLoop:
         is_outdated = before != need.rules
         if is_outdated:
             after_ms = min(after_ms, now_ms + need.early_ms + self._margin_ms())
-        jump: Jump | None = Jump(after_ms, 0)
-        if not is_outdated:
-            jump = self._passed.jump(need.schedule_id, schedule, after_ms, now_ms, self._zones)
-        if jump is None:
-            self._on_result()
-            return
-        batch = more_ticks(schedule, max(jump.after_ms, searched_ms), now_ms, zones=self._zones)
+            # ReplaceTicks cannot omit ticks. After an outage it brings only a few, and the next command jumps.
+            jump = _Jump(after_ms, MIN_TICKS if after_ms < self._machine.now_ms else EXTEND_TICKS)
+        else:
+            jump = self._jump(need, schedule, max(after_ms, searched_ms))
+        batch = more_ticks(schedule, max(jump.after_ms, searched_ms), now_ms, limit=jump.limit, zones=self._zones)
         self._candidates += batch.candidates
         if not batch.ticks_ms and not batch.is_final:
             again_s = self._clock.monotonic() + SEARCH_AGAIN_S
@@ -170,8 +191,26 @@ class TickLoop:
         if is_outdated:
             command = command_pb2.Command(replace_ticks=_replace(need, after_ms, batch, rules))
         else:
-            command = command_pb2.Command(extend_ticks=_extend(need, batch, rules, jump.omitted))
+            command = command_pb2.Command(extend_ticks=_extend(need, batch, rules, jump))
         self._propose(need.schedule_id, batch, command)
+
+    def _jump(self, need: ScheduleNeed, schedule: CronSchedule, after_ms: int) -> _Jump:
+        """Decides which ticks after `after_ms` to omit; state/rules/occurrences/outages.py has the rules."""
+        # This node's own clock may be ahead of the one by which the jobs will fire.
+        until_ms = min(self._machine.now_ms, need.pin_ms, after_ms + JUMP_MAX_MS)
+        if not 0 < after_ms < until_ms:
+            return _Jump(after_ms)
+        passed = TickRange(schedule, after_ms, until_ms, self._zones)
+        self._candidates += passed.cost
+        is_level_4 = self._machine.level >= levels.LEVEL_4
+        lookback = need.lookback if is_level_4 else LONGEST_LOOKBACK
+        # One more tick is stored than can run, because the skipped range ends at it.
+        old = passed.count_until(until_ms - lookback.jitter_ms) - lookback.ticks - 1
+        wanted = len(passed) + TICKS_AFTER_JUMP + (len(passed) - passed.count_until(until_ms - MINUTE_MS))
+        if old <= 1:
+            return _Jump(after_ms, min(wanted, EXTEND_TICKS))
+        jump = _Jump(passed[old] - SECOND_MS, min(wanted - old, EXTEND_TICKS), old)
+        return jump._replace(omitted=old - 1, before_omitted_ms=passed[0]) if is_level_4 else jump
 
     def _margin_ms(self) -> int:
         """Returns how far in the future the first replaced tick must be.
@@ -182,25 +221,24 @@ class TickLoop:
         return REPLACE_MARGIN_MS + self._machine.count_jobs() // JOBS_PER_MS + schedules * REPLACE_EACH_MS
 
     def _propose(self, schedule_id: int, batch: TickBatch, command: command_pb2.Command) -> None:
-        self._in_flight.add(schedule_id)
+        self._in_flight[schedule_id] = len(batch.ticks_ms)
 
         def on_result(_result: Result) -> None:
-            self._in_flight.discard(schedule_id)
+            self._in_flight.pop(schedule_id, None)
             self._on_result()
 
         self._submit(command, 1 + len(batch.ticks_ms), on_result)
 
 
-def _extend(
-    need: ScheduleNeed, batch: TickBatch, rules: command_pb2.TickRules, omitted: int
-) -> command_pb2.ExtendTicks:
+def _extend(need: ScheduleNeed, batch: TickBatch, rules: command_pb2.TickRules, jump: _Jump) -> command_pb2.ExtendTicks:
     return command_pb2.ExtendTicks(
         schedule=need.schedule_id,
         after_ms=need.last_tick_ms,
         ticks_ms=batch.ticks_ms,
         final=batch.is_final,
         rules=rules,
-        omitted=omitted,
+        omitted=jump.omitted,
+        before_omitted_ms=jump.before_omitted_ms,
     )
 
 

@@ -39,10 +39,12 @@ class Calendar:
 
     def touches(self, from_ms: int, to_ms: int) -> bool:
         """Whether any window overlaps [from_ms, to_ms)."""
-        at = bisect_right(self.windows_ms, (from_ms, 1 << 62)) - 1
-        if at >= 0 and from_ms < self.windows_ms[at][1]:
-            return True
-        return at + 1 < len(self.windows_ms) and self.windows_ms[at + 1][0] < to_ms
+        return bool(self.windows_in(from_ms, to_ms))
+
+    def windows_in(self, from_ms: int, to_ms: int) -> tuple[tuple[int, int], ...]:
+        """Returns the windows that overlap [from_ms, to_ms)."""
+        first = bisect_right(self.windows_ms, from_ms, key=lambda window: window[1])
+        return self.windows_ms[first : bisect_right(self.windows_ms, (to_ms,))]
 
 
 @dataclass(frozen=True, slots=True)

@@ -139,11 +139,8 @@ class CronExpression:
 
     def has_day(self, day: int) -> bool:
         """Whether the day matches; days are counted from 1970-01-01."""
-        date_of_day = date.fromordinal(_EPOCH_ORDINAL + day)
-        if date_of_day.month not in self.months:
-            return False
-        weekday, length = monthrange(date_of_day.year, date_of_day.month)
-        return date_of_day.day in self.days_of_month((weekday + 1) % 7, length)
+        month, day_of_month, first_weekday, length = _place_in_month(day)
+        return month in self.months and day_of_month in self.days_of_month(first_weekday, length)
 
     def local_times(self, start_s: int, end_s: int, is_closed: Callable[[int], bool] | None = None) -> Iterator[int]:
         """Yields the matching local times in [start_s, end_s), ascending.
@@ -193,6 +190,14 @@ class CronExpression:
             for length in ((28, 29) if month == 2 else (monthrange(2001, month)[1],))
             for weekday in range(7)
         )
+
+
+@lru_cache(maxsize=1_024)
+def _place_in_month(day: int) -> tuple[int, int, int, int]:
+    """Returns a day's month and day of month, and that month's first weekday and length."""
+    found = date.fromordinal(_EPOCH_ORDINAL + day)
+    weekday, length = monthrange(found.year, found.month)
+    return found.month, found.day, (weekday + 1) % 7, length
 
 
 def _nearest_weekday(day: int, first_weekday: int, length: int) -> int:

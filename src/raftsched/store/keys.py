@@ -162,6 +162,7 @@ def unpack_tick(key: bytes) -> tuple[int, int]:
 
 
 # awaiting_ticks: (schedule u32, job u64) -> empty. The job waits for the leader to extend its schedule's tick table.
+# For a cancelled job the value is rows.DEFERRED_SKIP, from level 4 on.
 AWAITING_TICKS_JOB = slice(4, 12)
 
 

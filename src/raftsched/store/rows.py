@@ -167,6 +167,10 @@ RETENTION = struct.Struct(">QB")
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
+# awaiting_ticks, for a cancelled job: its ticks after a time u64 and up to a time u64 have yet to be recorded as
+# skipped, for a reason u8.
+DEFERRED_SKIP = struct.Struct(">QQB")
+
 # schedules: schedule -> number of jobs that use it and are not cancelled u64, serialized internal.v1.Schedule
 SCHEDULE = struct.Struct(">Q")
 

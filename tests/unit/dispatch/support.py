@@ -8,8 +8,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
+from raftsched.state.memory.ticks import SHORTEST_LOOKBACK, Lookback
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
+from raftsched.store import keys
 from raftsched.store.due import spans
 from raftsched.store.meta import meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
@@ -158,3 +160,5 @@ class Need:
     last_tick_ms: int = 960_000
     rules: meta_rows.TickTableRow = field(default_factory=meta_rows.TickTableRow)
     early_ms: int = 0
+    lookback: Lookback = SHORTEST_LOOKBACK
+    pin_ms: int = keys.MAX_MS

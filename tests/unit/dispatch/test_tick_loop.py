@@ -13,7 +13,7 @@ from raftsched.dispatch.tick_loop import (
     TickLoop,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.limits import CATCH_UP_MAX, YEAR_MS
+from raftsched.model.limits import YEAR_MS
 from raftsched.model.schedule import EXTEND_TICKS
 from raftsched.model.tick_search import SEARCH_MAX
 from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
@@ -88,17 +88,14 @@ def test_one_step_reads_only_a_part_of_very_many_short_schedules(
     node.machine.close()
 
 
-def test_a_table_that_is_far_behind_continues_with_the_latest_ticks() -> None:
-    setup = Setup(Views(needs=[Need(5)]))
-    minutes = 30_000
-    setup.clock.wall = 960_000 + minutes * MINUTE_MS
-    while not setup.submitted.commands:
-        calls = setup.more
-        setup.loop.step()
-        assert setup.submitted.commands or setup.more == calls + 1, "it asks for another step at once"
+def test_one_step_jumps_over_a_month_for_many_schedules() -> None:
+    each_second = command_pb2.Schedule(expression="* * * * * *", time_zone="UTC")
+    now_ms = 960_000 + 43_200 * MINUTE_MS
+    setup = Setup(Views(needs=[*(Need(number, each_second) for number in range(50)), Need(50)], now_ms=now_ms))
+    setup.loop.step()
+    assert [command.extend_ticks.ticks_ms[1] for command in setup.submitted.commands] == [now_ms] * 51
     extend = setup.submitted.commands[0].extend_ticks
-    assert (extend.after_ms, extend.omitted) == (960_000, minutes - CATCH_UP_MAX)
-    assert extend.ticks_ms[0] == 960_000 + (minutes - CATCH_UP_MAX + 1) * MINUTE_MS
+    assert (extend.after_ms, extend.before_omitted_ms, extend.omitted) == (960_000, 961_000, 43_200 * 60 - 3)
 
 
 def test_the_end_of_a_schedule_is_replicated() -> None:

@@ -21,6 +21,7 @@ from raftsched.state.rules.creation.new_jobs import (
     write_jobs,
 )
 from raftsched.state.rules.dependencies import new_edges, workflows
+from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import arrays, id_columns
@@ -60,8 +61,8 @@ def apply_create_jobs(
 
     interned = intern_profiles(context, jobs, command)
     schedules = intern_schedules(context, command, jobs)
-    if any(profile.jitter_around for profile in profiles):
-        _record_early_jitter(context, jobs, profiles, schedules)
+    if any(pending is not None and not pending.schedule.every_ms for pending in schedules):
+        _note_needed_ticks(context, jobs, profiles, schedules)
     first = write_jobs(context, jobs, interned, schedules)
     if plan is not None:
         new_edges.write(context, plan, first)
@@ -99,14 +100,19 @@ def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: P
     return packed_columns(command)
 
 
-def _record_early_jitter(
+def _note_needed_ticks(
     context: ApplyContext,
     jobs: JobColumns,
     profiles: Profiles,
     schedules: Sequence[InternedSchedule | None],
 ) -> None:
-    """Records how long before a tick jitter may fire each schedule's jobs, so that the ticks are computed in time."""
+    """Records which ticks the new jobs need, so that the leader computes them in time and does not omit them."""
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
-        if pending is not None and profiles[at].jitter_around:
+        if pending is None:
+            continue
+        outages.note_settings(context, pending.schedule, profiles[at])
+        if pending.first_tick_ms is None:
+            outages.pin(context, pending.schedule, context.now_ms)
+        if profiles[at].jitter_around:
             context.ticks.note_early(pending.schedule, profiles[at].jitter_ms)

@@ -19,7 +19,7 @@ from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, overlap
+from raftsched.state.rules.occurrences import catch_up, outages, overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
@@ -81,6 +81,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChan
         _resume_dependent(context, job_key, job_row)
         return JobChanged(command.job)
     _record_resumption(context, job_key, job_row)
+    outages.pin_now(context, job_key, job_row)
     awaiting_key = keys.awaiting_ticks(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.awaiting_ticks, awaiting_key) is not None:
         job_table.put(context.writer, job_key, rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS))

@@ -18,6 +18,7 @@ from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
 from raftsched.state.rules.creation.new_jobs import tick_table
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -66,6 +67,13 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     return Done()
 
 
+def begin_level(context: ApplyContext) -> None:
+    """Starts the scan of jobs at the rise to level 4, to note their lookbacks (rules/occurrences/outages.py)."""
+    if context.writer.entries(context.tables.schedules):
+        context.writer.put(context.tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS, b"")
+        context.writer.put(context.tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
+
+
 def is_in_progress(context: ApplyContext) -> bool:
     """Whether the scan of jobs is unfinished."""
     return context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is not None
@@ -79,6 +87,10 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
         return
     found = list(islice(job_table.scan(writer, place), limit + 1))
     following = found.pop()[0] if len(found) > limit else None
+    if writer.get(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is not None:
+        _note_lookbacks(context, [job_row for _, job_row in found])
+        if following is None:
+            writer.delete(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS)
     changed = _change_cutoffs(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
     if following is None and _forget_changes(context, limit):
         writer.delete(tables.meta, meta_keys.META_RESTAMPING)
@@ -97,6 +109,13 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
             _restamp(context, timetables[schedule], job_key, job_row, after_ms, moves)
     due_entry.remove_many(context, moves.waited)
     context.due.put_jobs(moves.jobs, moves.due_ms, rows.DUE_TICK)
+
+
+def _note_lookbacks(context: ApplyContext, job_rows: Iterable[bytes]) -> None:
+    for job_row in job_rows:
+        if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
+            settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
+            outages.note_settings(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), settings)
 
 
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:

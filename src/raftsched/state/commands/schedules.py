@@ -3,21 +3,21 @@
 The state machine never evaluates cron expressions. The leader computes ticks ahead of time and replicates them in the
 tick table. A job that has used the last stored tick is awaiting ticks. When the table grows, such jobs are stamped:
 assigned their next tick and put back into the due index. If the table is final, meaning that the schedule has ended,
-they become COMPLETED instead.
+they become COMPLETED instead. A job that was cancelled meanwhile gets its missed ticks recorded as skipped.
 """
 
 from collections.abc import Sequence
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
 from raftsched.state.rules.creation.new_jobs import tick_table
-from raftsched.state.rules.occurrences import catch_up, completion
+from raftsched.state.rules.occurrences import catch_up, completion, outages
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
@@ -36,7 +36,8 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     Does nothing if no job uses the schedule, or if the command is stale: the table is final, does not end at the
     command's `after_ms`, or was computed from other versions of the tz database or calendars than the new ticks.
     """
-    check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
+    first_ms = [command.before_omitted_ms] if command.before_omitted_ms and context.level >= levels.LEVEL_4 else []
+    check_ticks([*first_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
         raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
     schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
@@ -47,6 +48,11 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     table = context.ticks.rules.of(schedule.id)
     if table.is_final or table != tick_table(command.rules) or context.ticks.last(schedule.id) != command.after_ms:
         return Done()
+    if first_ms:
+        if not command.ticks_ms or command.ticks_ms[0] > context.now_ms:
+            # The clock has been set back since the leader chose the ticks to omit.
+            return Done()
+        context.ticks.append(schedule, first_ms)
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
@@ -84,10 +90,13 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     cursor = writer.cursor(tables.awaiting_ticks)
     found = []
     if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
-        found = [key for key in islice(cursor.iternext(values=False), limit + 1) if key.startswith(prefix)]
-    rest = found.pop()[keys.AWAITING_TICKS_JOB] if len(found) > limit else None
-    if found:
-        _stamp_jobs(context, schedule, found)
+        found = [row for row in islice(cursor.iternext(), limit + 1) if row[0].startswith(prefix)]
+    rest = found.pop()[0][keys.AWAITING_TICKS_JOB] if len(found) > limit else None
+    if live := [key for key, deferred in found if not deferred]:
+        _stamp_jobs(context, schedule, live)
+    for key, deferred in found:
+        if deferred:
+            outages.record_deferred_skip(context, schedule, key[keys.AWAITING_TICKS_JOB], deferred)
     # The position is written last. Completing the jobs of an ended schedule may call `request_stamping` for this same
     # schedule. That would repeat the visit needlessly, so the request is overwritten here.
     if rest is not None:

@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands import pause_migration, sweep, verify
+from raftsched.state.commands import pause_migration, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
@@ -35,6 +35,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
         retirements.begin_level(context)
         pause_migration.begin_level(context)
     elif command.level == levels.LEVEL_4:
+        restamp.begin_level(context)
         readiness.migrate_some(context)
     return Done()
 

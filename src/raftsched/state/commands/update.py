@@ -22,7 +22,7 @@ from raftsched.state.rules.executions import current_handler, unfinished
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, overlap
+from raftsched.state.rules.occurrences import catch_up, outages, overlap
 from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing, schedule_end
@@ -286,7 +286,9 @@ def _change_profile(
         and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
         and job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
     ):
-        context.ticks.note_early(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), profile.early_ms)
+        schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+        context.ticks.note_early(schedule, profile.early_ms)
+        outages.note_settings(context, schedule, profile.message)
     overlap.policy_changed(context, job_key, job_row, changed)
     # `keep_ticks` below flags the job, so that the tick table keeps past ticks for it. Only a job that is behind its
     # schedule gets the flag, which is cleared when it has caught up. For a job that is on time or COMPLETED, nothing
@@ -354,6 +356,8 @@ def _change_schedule(
                 (first_ms, rows.JOB_WAITING) if first_ms is not None else (after_ms, rows.JOB_AWAITING_TICKS)
             )
         context.ticks.note_early(pending.schedule, profile.early_ms)
+        outages.note_settings(context, pending.schedule, profile.message)
+        outages.pin(context, pending.schedule, after_ms)
     changed = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )

@@ -70,7 +70,8 @@ class NextTicks:
         is_first[1:] = (schedules[1:] != schedules[:-1]) | (ticks_ms[1:] != ticks_ms[:-1])
         cursor, found = self._writer.cursor(self._writer.tables.ticks), []
         for schedule, tick_ms in zip(schedules[is_first].tolist(), ticks_ms[is_first].tolist(), strict=True):
-            has_row = cursor.set_key(keys.tick(schedule, tick_ms)) and cursor.next()
+            number = cursor.get(keys.tick(schedule, tick_ms))
+            has_row = number and cursor.next() and keys.unpack_id(cursor.value()) == keys.unpack_id(number) + 1
             owner, next_ms = keys.unpack_tick(cursor.key()) if has_row else (0, 0)
             found.append(next_ms if owner == schedule else 0)
         return arrays.ints(found).take(is_first.cumsum() - 1)

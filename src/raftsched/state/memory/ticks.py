@@ -12,19 +12,22 @@ from __future__ import annotations
 import dataclasses
 import heapq
 from bisect import bisect_left
+from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
+from typing import NamedTuple
 
 import lmdb
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
-from raftsched.model.limits import SECOND_MS
+from raftsched.model.limits import CATCH_UP_MAX, JITTER_MAX_MS, SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
 from raftsched.state.memory.next_ticks import NextTicks
 from raftsched.state.memory.tick_versions import TickTableVersions
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
@@ -32,6 +35,17 @@ from raftsched.store.writer import Writer
 EXTEND_BEFORE_MS = 10 * 60 * 1000
 # Reading this many ticks costs as much as writing one row.
 TICKS_PER_ROW = 32
+
+
+class Lookback(NamedTuple):
+    """The past ticks that may still run: those of the last `jitter_ms`, and the latest `ticks` before them."""
+
+    ticks: int
+    jitter_ms: int
+
+
+SHORTEST_LOOKBACK = Lookback(1, 0)
+LONGEST_LOOKBACK = Lookback(CATCH_UP_MAX, JITTER_MAX_MS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +61,10 @@ class ScheduleNeed:
     rules: meta_rows.TickTableRow
     # How long before their ticks the schedule's jobs can be due, because of jitter.
     early_ms: int
+    # These say which ticks of an outage must be stored; see rules/occurrences/outages.py. `pin_ms` is the earliest pin
+    # after the table's last tick, or keys.MAX_MS.
+    lookback: Lookback
+    pin_ms: int
 
 
 class TickTables:
@@ -91,7 +109,17 @@ class TickTables:
     def need(self, number: int) -> ScheduleNeed:
         """Returns what the leader must know in order to extend or replace the table of schedule `number`."""
         schedule = self._catalog.schedule(keys.pack_small_id(number))
-        return ScheduleNeed(number, schedule.message, self.last(number), self.rules.of(number), self.early_ms(number))
+        last_ms = self.last(number)
+        is_known = self._writer.get(self._tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is None
+        return ScheduleNeed(
+            number,
+            schedule.message,
+            last_ms,
+            self.rules.of(number),
+            self.early_ms(number),
+            self._lookback(number) if is_known else LONGEST_LOOKBACK,
+            next((pin_ms for pin_ms in self._pins_ms(number) if pin_ms > last_ms), keys.MAX_MS),
+        )
 
     def use(self, schedule: Schedule, jobs: int) -> int:
         """Adds `jobs`, which may be negative, to the number of jobs that use a schedule.
@@ -107,6 +135,9 @@ class TickTables:
         if before + jobs == 0:
             self._need_ms.pop(schedule.id, None)
             self._writer.delete(self._tables.meta, meta_keys.meta_early(schedule.id))
+            if self._lookback(schedule.id) != SHORTEST_LOOKBACK:
+                self._writer.delete(self._tables.meta, meta_keys.meta_lookback(schedule.id))
+            self._unpin(schedule.id, keys.MAX_MS)
             self.rules.unused(schedule)
         elif before == 0:
             self.rules.used(schedule)
@@ -147,6 +178,36 @@ class TickTables:
             self._writer.put(self._tables.meta, meta_keys.meta_early(schedule.id), keys.pack_id(early_ms))
             self._plan_extension(schedule)
 
+    def widen_lookback(self, schedule: int, lookback: Lookback) -> None:
+        """Makes the schedule's lookback at least this long. It shrinks only when no job uses the schedule any more."""
+        before = self._lookback(schedule)
+        if (after := tuple(map(max, before, lookback))) != before:
+            self._writer.put(self._tables.meta, meta_keys.meta_lookback(schedule), b"".join(map(keys.pack_id, after)))
+
+    def _lookback(self, schedule: int) -> Lookback:
+        value = self._writer.get(self._tables.meta, meta_keys.meta_lookback(schedule))
+        return Lookback(*keys.unpack_pair(value)) if value is not None else SHORTEST_LOOKBACK
+
+    def may_lack(self, schedule: int, until_ms: int) -> bool:
+        """Whether the cron schedule may have ticks between its table's end and `until_ms`."""
+        return until_ms - self.last(schedule) >= SECOND_MS and not self.rules.of(schedule).is_final
+
+    def pin(self, schedule: int, time_ms: int) -> bool:
+        """Pins the time's second until the table reaches it. Returns False if the table lacks no tick up to then."""
+        if not self.may_lack(schedule, time_ms):
+            return False
+        key = meta_keys.meta_tick_pins(schedule) + keys.pack_id(time_ms - time_ms % SECOND_MS)
+        self._writer.put(self._tables.meta, key, b"")
+        return True
+
+    def _pins_ms(self, schedule: int) -> Iterator[int]:
+        prefix = meta_keys.meta_tick_pins(schedule)
+        return (keys.unpack_id(key[len(prefix) :]) for key, _ in with_prefix(self._writer, self._tables.meta, prefix))
+
+    def _unpin(self, schedule: int, until_ms: int) -> None:
+        for pin_ms in list(takewhile(lambda pin_ms: pin_ms <= until_ms, self._pins_ms(schedule))):
+            self._writer.delete(self._tables.meta, meta_keys.meta_tick_pins(schedule) + keys.pack_id(pin_ms))
+
     def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         """Replaces a schedule's whole table, and numbers the ticks from 1. No job may still need the old ticks."""
         old = self._keys_before(schedule.id, keys.MAX_MS)
@@ -163,6 +224,7 @@ class TickTables:
         if is_final:
             self.rules.write(schedule, dataclasses.replace(self.rules.of(schedule.id), is_final=True))
         self._put(schedule, ticks_ms, self.last_number(schedule.id) + omitted + 1)
+        self._unpin(schedule.id, max(ticks_ms, default=0))
 
     def replace_after(
         self, schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: meta_rows.TickTableRow
@@ -438,6 +500,11 @@ class Timetable:
         """Returns how many unstored ticks lie between two adjacent stored ticks; 0 if either is not stored."""
         number, following = self.number(tick_ms), self.number(following_ms)
         return following - number - 1 if number is not None and following is not None else 0
+
+    def is_among_omitted(self, time_ms: int) -> bool:
+        """Whether the time lies between two adjacent stored cron ticks that have omitted ticks between them."""
+        found, following_ms = self._find(time_ms), self.after(time_ms)
+        return found is not None and following_ms is not None and self.omitted(found[0], following_ms) > 0
 
     def forgotten_after(self, tick_ms: int, number: int) -> int:
         """Returns how many ticks are missing between a trimmed tick of this number and the next stored tick."""

@@ -55,6 +55,12 @@ META_RESTAMP_AFTER = b"restamp_after"
 # Prefix, then a schedule's id: the most milliseconds (u64) by which jitter makes any of its jobs due before a tick;
 # absent for 0.
 META_EARLY = b"early"
+# Prefix, then a schedule's id: its Lookback (two u64; state/memory/ticks.py); absent for the shortest.
+META_LOOKBACK = b"lookback"
+# Present until the scan of META_RESTAMPING has noted the lookbacks of the jobs from before level 4.
+META_UNKNOWN_LOOKBACKS = b"unknown_lookbacks"
+# Prefix, then a schedule's id and a time (u64): the leader must not omit the ticks around that time from the table.
+META_TICK_PIN = b"tick_pin"
 META_MEMBERSHIP = b"membership"
 # The number of executions (u64) that have ever been removed.
 META_REMOVED = b"removed_executions"
@@ -84,6 +90,14 @@ def meta_tick_table(schedule: int) -> bytes:
 
 def meta_restamp_after(schedule: int) -> bytes:
     return META_RESTAMP_AFTER + pack_small_id(schedule)
+
+
+def meta_lookback(schedule: int) -> bytes:
+    return META_LOOKBACK + pack_small_id(schedule)
+
+
+def meta_tick_pins(schedule: int) -> bytes:
+    return META_TICK_PIN + pack_small_id(schedule)
 
 
 def meta_early(schedule: int) -> bytes:

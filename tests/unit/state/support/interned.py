@@ -22,6 +22,8 @@ _ROWS_OF_SCHEDULES = (
     meta_keys.META_STAMPING,
     meta_keys.META_RESTAMP_AFTER,
     meta_keys.META_EARLY,
+    meta_keys.META_LOOKBACK,
+    meta_keys.META_TICK_PIN,
     meta_keys.META_KEEP_TICKS,
 )
 

@@ -369,6 +369,9 @@ class Node:
         for job in jobs.values():
             if job.schedule and job.state not in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):
                 users[job.schedule] = users.get(job.schedule, 0) + 1
+        for schedule, number in (struct.unpack(">IQ", key) for key, skip in self.table("awaiting_ticks") if skip):
+            assert (jobs[number].state, jobs[number].schedule) == (rows.JOB_CANCELLED, schedule)
+            users[schedule] = users.get(schedule, 0) + 1
         for key, value in self.table("schedules"):
             assert rows.SCHEDULE.unpack_from(value)[0] == users.get(keys.unpack_small_id(key), 0)
 
@@ -398,7 +401,7 @@ class Node:
         assert waiting == {number for number, job in jobs.items() if job.state == rows.JOB_WAITING}
         assert retrying == {number for number, row in executions.items() if row.status in (FAILED, SNOOZED)}
         assert not [key for key in extras if key[8] == keys.EXTRA_PACED], "the others have caught up"
-        awaiting = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("awaiting_ticks")}
+        awaiting = {struct.unpack(">IQ", key)[::-1] for key, skip in self.table("awaiting_ticks") if not skip}
         # A paused job may be in that table too, until its schedule has more ticks.
         awaiting -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
         assert awaiting == {

@@ -14,6 +14,7 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_versions import calendar_keys
 from raftsched.state.rules.creation.checks import current_job_of_name
 from raftsched.state.rules.due_index import due_entry
+from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table, retirement_flags
@@ -41,6 +42,7 @@ def _cut_table(context: ApplyContext, schedule: Schedule) -> None:
     if not schedule.every_ms:
         rules = replace(context.ticks.rules.of(schedule.id), is_final=False)
         context.ticks.replace_after(schedule, context.rewind.to_ms, [], rules)
+        outages.pin(context, schedule, context.rewind.to_ms)
 
 
 def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -175,6 +177,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
     if not context.ticks.use(schedule, 1):
         _cut_table(context, schedule)
     context.ticks.note_early(schedule, profile.early_ms)
+    outages.note_settings(context, schedule, profile.message)
     if name := rows.JobRow.unpack(job_row).name:
         context.names.put(profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)

@@ -11,6 +11,7 @@ counts as skipped once `b` finishes 02:00. If `b` skips that tick too, `report` 
 from collections.abc import Iterator
 from itertools import islice
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
@@ -163,8 +164,11 @@ class ExclusionSearch:
         if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
             return False
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
-        is_before_table = not timetable.is_interval and timetable.before(time_ms) is None
-        return timetable.may_tick_at(time_ms) if is_before_table else timetable.first_from(first_ms, time_ms) == time_ms
+        is_unknown = not timetable.is_interval and (
+            timetable.before(time_ms) is None
+            or (context.level >= levels.LEVEL_4 and timetable.is_among_omitted(time_ms))
+        )
+        return timetable.may_tick_at(time_ms) if is_unknown else timetable.first_from(first_ms, time_ms) == time_ms
 
     def _is_backfilled(self, job_key: bytes) -> bool:
         context, prefix = self._context, keys.extra_out_of_order(job_key, self._instance_ms, b"")

@@ -133,7 +133,7 @@ class FirePlan:
         next_ms = timetable.after(fire_ms)
         if (next_ms is None and timetable.is_cut_off(fire_ms, until_ms)) or not timetable.holds(tick_ms):
             return None
-        if ran_ahead.any_has_run(self._context, fire_ms):
+        if ran_ahead.any_has_run(self._context, fire_ms) or (next_ms and timetable.omitted(fire_ms, next_ms)):
             return None
         return _Step(fire_ms, next_ms or 0, passed, before_ms)
 

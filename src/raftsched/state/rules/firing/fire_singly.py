@@ -15,6 +15,7 @@ from raftsched.state.rules.executions.revoke import leave_ready
 from raftsched.state.rules.occurrences import (
     catch_up,
     completion,
+    outages,
     overlap,
     overlap_queue,
     ran_ahead,
@@ -145,6 +146,7 @@ def _start(
         # With `catch_up_interval`, each tick fires at a different time and is decided separately.
         first_ms = timetable.after(fire_ms)
         if first_ms is not None:
+            outages.record_omitted(context, timetable, job_key, fire_ms, profile.jitter_of(keys.unpack_id(job_key)))
             _, _, more = timetable.latest(first_ms, latest_ms)
             reason = execution_pb2.SKIP_REASON_OVERLAP
             skipped.record(context, timetable, job_key, reason, first_ms, latest_ms, more + 1)
@@ -190,6 +192,7 @@ def _schedule_next_tick(
     if next_ms is None:
         _set_awaiting_ticks(context, job_key, job_row, last_ms)
         return
+    outages.record_omitted(context, timetable, job_key, last_ms, jitter_ms)
     now_ms, due_ms = context.now_ms, next_ms + jitter_ms
     is_behind = due_ms <= now_ms
     interval_ms = profile.message.catch_up_interval_ms

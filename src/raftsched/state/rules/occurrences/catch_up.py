@@ -10,6 +10,7 @@ missed can therefore be counted even after they were trimmed.
 
 from dataclasses import dataclass
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import CATCH_UP_MAX, CATCH_UP_NONE_WINDOW_MS, MISSED_AFTER_MS, SECOND_MS
 from raftsched.state.context import ApplyContext
@@ -45,7 +46,7 @@ def plan(
     number = saved_tick_number(context, timetable, job_key, tick_ms)
     latest_ms, before_ms, missed = timetable.latest(tick_ms, until_ms, number=number)
     is_cut_off = timetable.is_cut_off(latest_ms, until_ms)
-    kept = _max_ticks_to_run(profile)
+    kept = max_ticks_to_run(profile.message)
     fire_ms: int | None = tick_ms if missed < kept else timetable.back(latest_ms, kept - 1)
     forgotten = timetable.forgotten_after(tick_ms, number) if fire_ms == tick_ms and number is not None else 0
     if forgotten:
@@ -77,6 +78,9 @@ def plan(
         omitted = timetable.omitted(passed_last_ms, fire_ms)
         if number is not None and passed_last_ms == tick_ms:
             omitted = timetable.forgotten_after(tick_ms, number)
+        if omitted and is_cut_off and timetable.holds(tick_ms) and context.level >= levels.LEVEL_4:
+            # Nothing is skipped yet. Once the table reaches the present, the range will end at a stored tick.
+            return Plan(0, tick_ms, number, tick_ms, latest_ms, is_cut_off)
         passed = before + 1 + omitted
         if omitted:
             # The table lacks the ticks just before `fire_ms`, so their times are unknown. Cron ticks are whole seconds,
@@ -95,7 +99,7 @@ def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
     Does nothing if the job's catch-up policy runs at most the latest missed tick.
     """
-    if _max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
+    if max_ticks_to_run(context.catalog.profile(job_row[rows.JOB_PROFILE]).message) == 1:
         return
     key = meta_keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
     if context.writer.get(context.tables.meta, key) is None:
@@ -118,10 +122,11 @@ def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
-def _max_ticks_to_run(profile: Profile) -> int:
-    if profile.message.catch_up != job_pb2.CATCH_UP_POLICY_ALL:
+def max_ticks_to_run(settings: command_pb2.Profile) -> int:
+    """Returns how many of its latest due ticks a job runs at most."""
+    if settings.catch_up != job_pb2.CATCH_UP_POLICY_ALL:
         return 1
-    return min(profile.message.catch_up_limit or CATCH_UP_MAX, CATCH_UP_MAX)
+    return min(settings.catch_up_limit or CATCH_UP_MAX, CATCH_UP_MAX)
 
 
 def _oldest_ms(profile: Profile, until_ms: int) -> int:

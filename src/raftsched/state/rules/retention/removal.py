@@ -9,6 +9,7 @@ from raftsched.state.rules import traces
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
 from raftsched.store.executions import shared_attempts
@@ -86,6 +87,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             free_name(context, job_key, job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], job_key)
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
             context.writer.delete(

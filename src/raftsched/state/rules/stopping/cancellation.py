@@ -16,7 +16,7 @@ from raftsched.state.rules.executions import completions, gaps, lease_blocks, un
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
-from raftsched.state.rules.occurrences import catch_up, overlap, predecessor_runs, skipped
+from raftsched.state.rules.occurrences import catch_up, outages, overlap, predecessor_runs, skipped
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.backfill_rows import running_backfills
@@ -118,15 +118,23 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
 def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
     """Stops the job from waiting for its next occurrence, and records occurrences already due as skipped."""
     job_key = keys.pack_id(number)
+    # Pruning or replacing a one-off job pauses it only so that it cannot fire before this cancel. Its occurrence is
+    # therefore recorded as cancelled, not as paused.
+    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
+    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     tick_number, is_awaiting_ticks = None, False
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-        context.ticks.use(schedule, -1)
+        deferred = outages.deferred_skip(context, schedule, job_key, job_row, reason)
+        if not deferred:
+            context.ticks.use(schedule, -1)
         # The row in `awaiting_ticks` is deleted whatever the job's state, because a paused job can be awaiting ticks
         # too.
         is_awaiting_ticks = context.writer.delete(
             context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number)
         )
+        if deferred:
+            context.writer.put(context.tables.awaiting_ticks, keys.awaiting_ticks(job.schedule, number), deferred)
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.saved_tick_number(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
@@ -134,10 +142,6 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         due_entry.remove(context, job_key, job_row)
     elif job.state != rows.JOB_PAUSED and not is_awaiting_ticks:
         return
-    # Pruning or replacing a one-off job pauses it only so that it cannot fire before this cancel. Its occurrence is
-    # therefore recorded as cancelled, not as paused.
-    is_paused = job.state == rows.JOB_PAUSED and not retirement_flags.is_retired(context.writer, job_key)
-    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if is_awaiting_ticks:
         if context.level >= levels.LEVEL_3:

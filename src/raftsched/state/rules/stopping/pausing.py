@@ -13,7 +13,7 @@ from raftsched.state.results import JobChanged
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, overlap_queue, predecessor_runs
+from raftsched.state.rules.occurrences import catch_up, outages, overlap_queue, predecessor_runs
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.v1 import event_pb2
@@ -102,6 +102,7 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
     if schedule.every_ms:
         return
     catch_up.keep_ticks(context, job_key, job_row)
+    outages.pin_now(context, job_key, job_row)
     timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     # For a job that is awaiting ticks, `tick_ms` has been handled already. The tick table may have the following tick,
     # although it has not been assigned to the job yet.

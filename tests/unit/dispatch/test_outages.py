@@ -1,0 +1,183 @@
+"""The tick loop and the state machine together jump over an outage, and account for every tick of it."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.dispatch.tick_loop import TickLoop
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.limits import CATCH_UP_MAX, HOUR_MS
+from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
+from raftsched.state.results import Done
+from raftsched.store.meta import meta_keys
+from raftsched.v1 import job_pb2
+from raftsched.v1.execution_pb2 import SKIP_REASON_CANCELLED, SKIP_REASON_CATCH_UP, SKIP_REASON_PAUSED
+from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.machines import MINUTE_MS, Node, minute, minutely
+from tests.unit.state.support.updates import times, update
+
+# In minutes, like all times here.
+MONTH = 43_200
+ALL = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW}
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    node = Node(tmp_path)
+    with closing(node.machine):
+        yield node
+
+
+def proposed(node: Node) -> list[command_pb2.ExtendTicks]:
+    submitted = Submitted()
+    TickLoop(machine=node.machine, submit=submitted, clock=ManualClock(wall=node.now_ms), on_result=lambda: None).step()
+    return [command.extend_ticks for command in submitted.commands]
+
+
+def come_back(node: Node, at: int) -> None:
+    node.now_ms = minute(at) + 30_000
+    node.batch()
+
+
+def settle(node: Node) -> int:
+    """Fires and extends until nothing is due. Returns the number of past ticks that were replicated."""
+    replicated = 0
+    while (commands := proposed(node)) or (node.machine.next_due_ms(range(32)) or 1 << 60) <= node.now_ms:
+        node.fire()
+        for command in commands:
+            node.want(Done, command)
+            replicated += sum(tick_ms <= node.now_ms for tick_ms in command.ticks_ms)
+    node.check()
+    assert not node.table("awaiting_ticks")
+    assert not [key for key, _ in node.table("meta") if key.startswith(meta_keys.META_TICK_PIN)]
+    return replicated
+
+
+def skip(first: int, last: int, reason: int = SKIP_REASON_CATCH_UP) -> tuple[int, int, int, int]:
+    return minute(first), minute(last), last - first + 1, reason
+
+
+@pytest.mark.parametrize(
+    ("settings", "runs", "replicated"),
+    [
+        ({}, 1, 2),
+        ({"catch_up": job_pb2.CATCH_UP_POLICY_NONE, "catch_up_window_ms": 1_000}, 0, 2),
+        ({**ALL, "catch_up_limit": 5}, 5, 6),
+        ({**ALL, "catch_up_limit": 520}, 520, 521),
+        ({**ALL, "catch_up_window_ms": 2 * MINUTE_MS}, 2, 122),
+    ],
+)
+def test_only_the_ticks_that_may_run_are_replicated(
+    node: Node, settings: dict[str, Any], runs: int, replicated: int
+) -> None:
+    (job,) = node.create(ticks_ms=minutely(64), **settings)
+    come_back(node, MONTH)
+    assert settle(node) == replicated
+    assert times(node, job) == minutely(runs, first=MONTH - runs + 1)
+    assert node.skipped(job) == [skip(1, MONTH - runs)]
+
+
+def test_jobs_with_jitter_run_their_own_latest_ticks_after_years(node: Node) -> None:
+    jobs = node.create(10, ticks_ms=minutely(64), jitter_ms=HOUR_MS)
+    come_back(node, 40 * MONTH)
+    settle(node)
+    for job in jobs:
+        latest = (node.job(job).scheduled_for_ms - minute(1)) // MINUTE_MS
+        assert (times(node, job), node.skipped(job)) == ([minute(latest)], [skip(1, latest - 1)])
+
+
+def test_a_job_that_had_run_out_of_ticks_before_the_outage_loses_none(node: Node) -> None:
+    (job,) = node.create(ticks_ms=minutely(1), overlap=job_pb2.OVERLAP_POLICY_ALLOW)
+    node.now_ms = minute(1)
+    node.fire()
+    come_back(node, MONTH)
+    settle(node)
+    assert node.skipped(job) == [skip(2, MONTH - 1)]
+
+
+@pytest.mark.parametrize("until", [MONTH, 2 * MONTH], ids=["one outage", "two outages"])
+@pytest.mark.parametrize("before", ["nothing", "fire", "pause"])
+def test_a_cancel_right_after_an_outage_records_all_missed_ticks(node: Node, before: str, until: int) -> None:
+    (job,) = node.create(ticks_ms=minutely(64))
+    if before == "pause":
+        node.do(command_pb2.PauseJob(job=job))
+    come_back(node, MONTH)
+    if before == "fire":
+        node.fire()
+    node.do(command_pb2.CancelJob(job=job))
+    node.check()
+    come_back(node, until)
+    settle(node)
+    expected = {
+        "nothing": [skip(1, MONTH, SKIP_REASON_CANCELLED)],
+        "fire": [skip(1, 63), skip(64, MONTH, SKIP_REASON_CANCELLED)],
+        "pause": [skip(1, MONTH, SKIP_REASON_PAUSED)],
+    }
+    assert (times(node, job), node.skipped(job)) == ([], expected[before])
+
+
+def test_a_delete_right_after_an_outage_leaves_nothing(node: Node) -> None:
+    (job,) = node.create(ticks_ms=minutely(64))
+    come_back(node, MONTH)
+    node.do(command_pb2.DeleteJob(job=job))
+    assert (settle(node), node.table("skipped")) == (0, [])
+
+
+def test_changes_between_outages_divide_the_missed_ticks_exactly(node: Node) -> None:
+    (old,) = node.create(ticks_ms=minutely(64))
+    come_back(node, MONTH)
+    node.do(command_pb2.PauseJob(job=old))
+    come_back(node, 2 * MONTH)
+    node.do(command_pb2.ResumeJob(job=old))
+    come_back(node, 3 * MONTH)
+    (new,) = node.create(ticks_ms=minutely(64, first=3 * MONTH))
+    come_back(node, 4 * MONTH)
+    settle(node)
+    pause = skip(MONTH + 1, 2 * MONTH, SKIP_REASON_PAUSED)
+    assert node.skipped(old) == [skip(1, MONTH), pause, skip(2 * MONTH + 1, 4 * MONTH - 1)]
+    assert node.skipped(new) == [skip(3 * MONTH + 1, 4 * MONTH - 1)]
+
+
+@pytest.mark.parametrize("settings", [ALL, {"catch_up": job_pb2.CATCH_UP_POLICY_ALL}, {"jitter_ms": HOUR_MS}])
+@pytest.mark.parametrize("has_run_out", [False, True])
+def test_ticks_that_a_job_wants_only_after_the_jump_are_still_counted(
+    node: Node, settings: dict[str, Any], has_run_out: bool
+) -> None:
+    (job,) = node.create(ticks_ms=minutely(1))
+    if has_run_out:
+        node.now_ms = minute(1)
+        node.fire()
+    come_back(node, 500)
+    node.do(*proposed(node))
+    node.do(update(node, job, **settings))
+    settle(node)
+    handled = len(times(node, job)) + sum(count for _, _, count, _ in node.skipped(job))
+    assert node.job(job).scheduled_for_ms == minute(handled + 1)
+
+
+def test_a_jump_from_before_a_rewind_is_ignored(node: Node) -> None:
+    node.create(ticks_ms=minutely(64))
+    come_back(node, MONTH)
+    commands = proposed(node)
+    node.rewind(MONTH // 2 * MINUTE_MS)
+    node.do(*commands)
+    assert len(node.table("ticks")) == 64
+
+
+def test_jobs_of_an_earlier_level_keep_all_ticks_until_they_are_scanned(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3)
+    with closing(node.machine):
+        node.create(ticks_ms=minutely(64), jitter_ms=7)
+        node.create(ticks_ms=minutely(64), **ALL, catch_up_limit=5)
+        come_back(node, MONTH)
+        (command,) = proposed(node)
+        first = MONTH - 60 - CATCH_UP_MAX
+        assert (command.before_omitted_ms, command.omitted, command.ticks_ms[0]) == (0, first - 65, minute(first))
+        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+        for lookback in (LONGEST_LOOKBACK, Lookback(5, 7)):
+            node.tick(limit=1)
+            assert node.machine.schedules_to_extend(node.now_ms)[0].lookback == lookback
