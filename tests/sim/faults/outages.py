@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, YEAR_MS
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
@@ -43,7 +44,8 @@ class Outages:
         if timeline.now_s >= self._fault_s:
             return
         engine = next((node.live.engine for node in self._nodes if node.is_responsive and node.leads), None)
-        if engine is None:
+        # A new cluster passes through the earlier levels, which do not record all these ticks.
+        if engine is None or engine.machine.level < levels.LEVEL_4:
             timeline.after(2 * MILLISECOND_US, self._change_jobs)
             return
         known = engine.machine.counters.jobs

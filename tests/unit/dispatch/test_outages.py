@@ -12,12 +12,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import CATCH_UP_MAX, HOUR_MS
 from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
-from raftsched.state.results import Done
+from raftsched.state.results import Done, JobsCreated
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_CANCELLED, SKIP_REASON_CATCH_UP, SKIP_REASON_PAUSED
 from tests.unit.dispatch.support import ManualClock, Submitted
-from tests.unit.state.support.machines import MINUTE_MS, Node, minute, minutely
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minute, minutely
 from tests.unit.state.support.updates import times, update
 
 # In minutes, like all times here.
@@ -30,6 +30,12 @@ def node(tmp_path: Path) -> Iterator[Node]:
     node = Node(tmp_path)
     with closing(node.machine):
         yield node
+
+
+def create(node: Node, count: int = 1, **settings: Any) -> list[int]:
+    command = create_command(count, **settings)
+    command.schedules[0].schedule = command_pb2.Schedule(expression="* * * * *", time_zone="UTC").SerializeToString()
+    return list(node.want(JobsCreated, command).job_ids)
 
 
 def proposed(node: Node) -> list[command_pb2.ExtendTicks]:
@@ -74,7 +80,7 @@ def skip(first: int, last: int, reason: int = SKIP_REASON_CATCH_UP) -> tuple[int
 def test_only_the_ticks_that_may_run_are_replicated(
     node: Node, settings: dict[str, Any], runs: int, replicated: int
 ) -> None:
-    (job,) = node.create(ticks_ms=minutely(64), **settings)
+    (job,) = create(node, ticks_ms=minutely(64), **settings)
     come_back(node, MONTH)
     assert settle(node) == replicated
     assert times(node, job) == minutely(runs, first=MONTH - runs + 1)
@@ -82,7 +88,7 @@ def test_only_the_ticks_that_may_run_are_replicated(
 
 
 def test_jobs_with_jitter_run_their_own_latest_ticks_after_years(node: Node) -> None:
-    jobs = node.create(10, ticks_ms=minutely(64), jitter_ms=HOUR_MS)
+    jobs = create(node, 10, ticks_ms=minutely(64), jitter_ms=HOUR_MS)
     come_back(node, 40 * MONTH)
     settle(node)
     for job in jobs:
@@ -91,7 +97,7 @@ def test_jobs_with_jitter_run_their_own_latest_ticks_after_years(node: Node) -> 
 
 
 def test_a_job_that_had_run_out_of_ticks_before_the_outage_loses_none(node: Node) -> None:
-    (job,) = node.create(ticks_ms=minutely(1), overlap=job_pb2.OVERLAP_POLICY_ALLOW)
+    (job,) = create(node, ticks_ms=minutely(1), overlap=job_pb2.OVERLAP_POLICY_ALLOW)
     node.now_ms = minute(1)
     node.fire()
     come_back(node, MONTH)
@@ -102,7 +108,7 @@ def test_a_job_that_had_run_out_of_ticks_before_the_outage_loses_none(node: Node
 @pytest.mark.parametrize("until", [MONTH, 2 * MONTH], ids=["one outage", "two outages"])
 @pytest.mark.parametrize("before", ["nothing", "fire", "pause"])
 def test_a_cancel_right_after_an_outage_records_all_missed_ticks(node: Node, before: str, until: int) -> None:
-    (job,) = node.create(ticks_ms=minutely(64))
+    (job,) = create(node, ticks_ms=minutely(64))
     if before == "pause":
         node.do(command_pb2.PauseJob(job=job))
     come_back(node, MONTH)
@@ -121,20 +127,20 @@ def test_a_cancel_right_after_an_outage_records_all_missed_ticks(node: Node, bef
 
 
 def test_a_delete_right_after_an_outage_leaves_nothing(node: Node) -> None:
-    (job,) = node.create(ticks_ms=minutely(64))
+    (job,) = create(node, ticks_ms=minutely(64))
     come_back(node, MONTH)
     node.do(command_pb2.DeleteJob(job=job))
     assert (settle(node), node.table("skipped")) == (0, [])
 
 
 def test_changes_between_outages_divide_the_missed_ticks_exactly(node: Node) -> None:
-    (old,) = node.create(ticks_ms=minutely(64))
+    (old,) = create(node, ticks_ms=minutely(64))
     come_back(node, MONTH)
     node.do(command_pb2.PauseJob(job=old))
     come_back(node, 2 * MONTH)
     node.do(command_pb2.ResumeJob(job=old))
     come_back(node, 3 * MONTH)
-    (new,) = node.create(ticks_ms=minutely(64, first=3 * MONTH))
+    (new,) = create(node, ticks_ms=minutely(64, first=3 * MONTH))
     come_back(node, 4 * MONTH)
     settle(node)
     pause = skip(MONTH + 1, 2 * MONTH, SKIP_REASON_PAUSED)
@@ -147,7 +153,7 @@ def test_changes_between_outages_divide_the_missed_ticks_exactly(node: Node) -> 
 def test_ticks_that_a_job_wants_only_after_the_jump_are_still_counted(
     node: Node, settings: dict[str, Any], has_run_out: bool
 ) -> None:
-    (job,) = node.create(ticks_ms=minutely(1))
+    (job,) = create(node, ticks_ms=minutely(1))
     if has_run_out:
         node.now_ms = minute(1)
         node.fire()
@@ -159,8 +165,21 @@ def test_ticks_that_a_job_wants_only_after_the_jump_are_still_counted(
     assert node.job(job).scheduled_for_ms == minute(handled + 1)
 
 
+def test_a_job_that_is_created_and_paused_after_an_outage_counts_from_its_own_first_tick(node: Node) -> None:
+    create(node, ticks_ms=minutely(64))
+    come_back(node, MONTH)
+    (job,) = create(node, ticks_ms=minutely(64, first=MONTH))
+    node.do(command_pb2.PauseJob(job=job))
+    # The second extension trims the job's first tick from the table.
+    for at in (2 * MONTH, 2 * MONTH + 10):
+        come_back(node, at)
+        settle(node)
+    node.do(command_pb2.CancelJob(job=job))
+    assert node.skipped(job) == [skip(MONTH + 1, 2 * MONTH + 10, SKIP_REASON_PAUSED)]
+
+
 def test_a_jump_from_before_a_rewind_is_ignored(node: Node) -> None:
-    node.create(ticks_ms=minutely(64))
+    create(node, ticks_ms=minutely(64))
     come_back(node, MONTH)
     commands = proposed(node)
     node.rewind(MONTH // 2 * MINUTE_MS)
@@ -171,8 +190,8 @@ def test_a_jump_from_before_a_rewind_is_ignored(node: Node) -> None:
 def test_jobs_of_an_earlier_level_keep_all_ticks_until_they_are_scanned(tmp_path: Path) -> None:
     node = Node(tmp_path, level=levels.LEVEL_3)
     with closing(node.machine):
-        node.create(ticks_ms=minutely(64), jitter_ms=7)
-        node.create(ticks_ms=minutely(64), **ALL, catch_up_limit=5)
+        create(node, ticks_ms=minutely(64), jitter_ms=7)
+        create(node, ticks_ms=minutely(64), **ALL, catch_up_limit=5)
         come_back(node, MONTH)
         (command,) = proposed(node)
         first = MONTH - 60 - CATCH_UP_MAX

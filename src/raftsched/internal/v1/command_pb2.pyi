@@ -548,20 +548,22 @@ class Tick(_message.Message):
     def __init__(self, limit: _Optional[int] = ...) -> None: ...
 
 class ExtendTicks(_message.Message):
-    __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted")
+    __slots__ = ("schedule", "after_ms", "ticks_ms", "final", "rules", "omitted", "before_omitted_ms")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     TICKS_MS_FIELD_NUMBER: _ClassVar[int]
     FINAL_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     OMITTED_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_OMITTED_MS_FIELD_NUMBER: _ClassVar[int]
     schedule: int
     after_ms: int
     ticks_ms: _containers.RepeatedScalarFieldContainer[int]
     final: bool
     rules: TickRules
     omitted: int
-    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ...) -> None: ...
+    before_omitted_ms: int
+    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ..., before_omitted_ms: _Optional[int] = ...) -> None: ...
 
 class TickRules(_message.Message):
     __slots__ = ("time_zone_database", "calendars_version")

@@ -7,7 +7,7 @@ they become COMPLETED instead. A job that was cancelled meanwhile gets its misse
 """
 
 from collections.abc import Sequence
-from itertools import islice
+from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -56,9 +56,10 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
-    if not context.rewind.phase:
+    if not context.rewind.phase and not first_ms:
         # No old ticks are deleted during the repair after a clock rewind. Jobs that the repair has not reached yet need
-        # all ticks since the time that the clock was set back to.
+        # all ticks since the time that the clock was set back to. Nor is it worth trying right after an outage, when
+        # jobs still wait for old ticks.
         _trim(context, schedule)
     return Done()
 
@@ -90,7 +91,7 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     cursor = writer.cursor(tables.awaiting_ticks)
     found = []
     if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
-        found = [row for row in islice(cursor.iternext(), limit + 1) if row[0].startswith(prefix)]
+        found = list(takewhile(lambda row: row[0].startswith(prefix), islice(cursor.iternext(), limit + 1)))
     rest = found.pop()[0][keys.AWAITING_TICKS_JOB] if len(found) > limit else None
     if live := [key for key, deferred in found if not deferred]:
         _stamp_jobs(context, schedule, live)
@@ -128,6 +129,10 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             if not is_paused:
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
+            elif context.level >= levels.LEVEL_4:
+                # The pause saved the number after the table's last. That is too low for a job created after an outage.
+                extra = keys.extra(key[keys.AWAITING_TICKS_JOB], keys.EXTRA_TICK_NUMBER)
+                writer.put(tables.extras, extra, keys.pack_id(timetable.newest_number(next_ms)))
             state = _PAUSED if is_paused else _WAITING
             job_values.append(
                 state + job_row[rows.JOB_LAST_EXECUTION] + following + job_row[rows.JOB_AFTER_SCHEDULED_FOR]
