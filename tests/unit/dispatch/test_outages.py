@@ -49,7 +49,7 @@ def come_back(node: Node, at: int) -> None:
     node.batch()
 
 
-def settle(node: Node) -> int:
+def catch_up(node: Node) -> int:
     """Fires and extends until nothing is due. Returns the number of past ticks that were replicated."""
     replicated = 0
     while (commands := proposed(node)) or (node.machine.next_due_ms(range(32)) or 1 << 60) <= node.now_ms:
@@ -82,7 +82,7 @@ def test_only_the_ticks_that_may_run_are_replicated(
 ) -> None:
     (job,) = create(node, ticks_ms=minutely(64), **settings)
     come_back(node, MONTH)
-    assert settle(node) == replicated
+    assert catch_up(node) == replicated
     assert times(node, job) == minutely(runs, first=MONTH - runs + 1)
     assert node.skipped(job) == [skip(1, MONTH - runs)]
 
@@ -90,7 +90,7 @@ def test_only_the_ticks_that_may_run_are_replicated(
 def test_jobs_with_jitter_run_their_own_latest_ticks_after_years(node: Node) -> None:
     jobs = create(node, 10, ticks_ms=minutely(64), jitter_ms=HOUR_MS)
     come_back(node, 40 * MONTH)
-    settle(node)
+    catch_up(node)
     for job in jobs:
         latest = (node.job(job).scheduled_for_ms - minute(1)) // MINUTE_MS
         assert (times(node, job), node.skipped(job)) == ([minute(latest)], [skip(1, latest - 1)])
@@ -101,7 +101,7 @@ def test_a_job_that_had_run_out_of_ticks_before_the_outage_loses_none(node: Node
     node.now_ms = minute(1)
     node.fire()
     come_back(node, MONTH)
-    settle(node)
+    catch_up(node)
     assert node.skipped(job) == [skip(2, MONTH - 1)]
 
 
@@ -117,7 +117,7 @@ def test_a_cancel_right_after_an_outage_records_all_missed_ticks(node: Node, bef
     node.do(command_pb2.CancelJob(job=job))
     node.check()
     come_back(node, until)
-    settle(node)
+    catch_up(node)
     expected = {
         "nothing": [skip(1, MONTH, SKIP_REASON_CANCELLED)],
         "fire": [skip(1, 63), skip(64, MONTH, SKIP_REASON_CANCELLED)],
@@ -130,7 +130,7 @@ def test_a_delete_right_after_an_outage_leaves_nothing(node: Node) -> None:
     (job,) = create(node, ticks_ms=minutely(64))
     come_back(node, MONTH)
     node.do(command_pb2.DeleteJob(job=job))
-    assert (settle(node), node.table("skipped")) == (0, [])
+    assert (catch_up(node), node.table("skipped")) == (0, [])
 
 
 def test_changes_between_outages_divide_the_missed_ticks_exactly(node: Node) -> None:
@@ -142,7 +142,7 @@ def test_changes_between_outages_divide_the_missed_ticks_exactly(node: Node) -> 
     come_back(node, 3 * MONTH)
     (new,) = create(node, ticks_ms=minutely(64, first=3 * MONTH))
     come_back(node, 4 * MONTH)
-    settle(node)
+    catch_up(node)
     pause = skip(MONTH + 1, 2 * MONTH, SKIP_REASON_PAUSED)
     assert node.skipped(old) == [skip(1, MONTH), pause, skip(2 * MONTH + 1, 4 * MONTH - 1)]
     assert node.skipped(new) == [skip(3 * MONTH + 1, 4 * MONTH - 1)]
@@ -160,7 +160,7 @@ def test_ticks_that_a_job_wants_only_after_the_jump_are_still_counted(
     come_back(node, 500)
     node.do(*proposed(node))
     node.do(update(node, job, **settings))
-    settle(node)
+    catch_up(node)
     handled = len(times(node, job)) + sum(count for _, _, count, _ in node.skipped(job))
     assert node.job(job).scheduled_for_ms == minute(handled + 1)
 
@@ -173,7 +173,7 @@ def test_a_job_that_is_created_and_paused_after_an_outage_counts_from_its_own_fi
     # The second extension trims the job's first tick from the table.
     for at in (2 * MONTH, 2 * MONTH + 10):
         come_back(node, at)
-        settle(node)
+        catch_up(node)
     node.do(command_pb2.CancelJob(job=job))
     assert node.skipped(job) == [skip(MONTH + 1, 2 * MONTH + 10, SKIP_REASON_PAUSED)]
 

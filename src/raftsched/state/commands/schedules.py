@@ -7,7 +7,6 @@ they become COMPLETED instead. A job that was cancelled meanwhile gets its misse
 """
 
 from collections.abc import Sequence
-from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -89,10 +88,15 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     from_job = keys.unpack_id(writer.get(tables.meta, place) or keys.pack_id(0))
     prefix = keys.pack_small_id(schedule.id)
     cursor = writer.cursor(tables.awaiting_ticks)
-    found = []
-    if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)):
-        found = list(takewhile(lambda row: row[0].startswith(prefix), islice(cursor.iternext(), limit + 1)))
-    rest = found.pop()[0][keys.AWAITING_TICKS_JOB] if len(found) > limit else None
+    found: list[tuple[bytes, bytes]] = []
+    rest = None
+    for key, deferred in cursor.iternext() if cursor.set_range(keys.awaiting_ticks(schedule.id, from_job)) else ():
+        if not key.startswith(prefix):
+            break
+        if len(found) == limit:
+            rest = key[keys.AWAITING_TICKS_JOB]
+            break
+        found.append((key, deferred))
     if live := [key for key, deferred in found if not deferred]:
         _stamp_jobs(context, schedule, live)
     for key, deferred in found:
