@@ -56,7 +56,7 @@ class Outages:
                 commands.append(command_pb2.Command(**{kind: {"job": job}}))
         for command in commands:
             engine.submit(command, 1, lambda _result: None)
-        # The next outage may begin before the leader has dealt with this one.
+        # The next outage may begin before the leader has jumped over this one.
         timeline.after(int(rng.uniform(0, rng.choice((0.05, 10))) * SECOND_US), self._stop_all)
 
     def _any_job(self) -> job_pb2.Job:
