@@ -1,0 +1,102 @@
+"""Runs a year of a small company's load on a simulated clock, and checks that the node's costs stay level.
+
+    python -m bench.year [--months N]
+
+The exit code is 1 if the store's size, the memory or the CPU time per execution of any later month differs from that of
+the second month by more than `bound_percent`. docs/benchmark-methods.md describes the method.
+"""
+
+import argparse
+import asyncio
+import gc
+import json
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from bench.support.company import START_MS, Company
+from bench.support.machine import describe_run
+from bench.support.memory import private_bytes
+from raftsched.model.limits import HOUR_MS
+from raftsched.store.environment import TABLE_NAMES
+
+BOUND_PERCENT = 10.0
+JUDGED = ("store_bytes", "memory_bytes", "cpu_us_per_execution")
+# A month is as long as the default retention, so the second month is the first that removes as much as it adds.
+MONTH_HOURS = 30 * 24
+# The hours, counted from the start, in which the node is down: six in the fifth month, and a day in the ninth.
+OUTAGE_HOURS = frozenset([*range(3_117, 3_123), *range(6_010, 6_034)])
+
+Month = dict[str, Any]
+
+
+async def run(directory: Path, months: int) -> list[Month]:
+    company, measured = Company(directory), []
+    try:
+        for month in range(months):
+            began_s, before = time.process_time(), company.ended
+            for hour in range(month * MONTH_HOURS, (month + 1) * MONTH_HOURS):
+                await (company.stop() if hour in OUTAGE_HOURS else company.run_hour(START_MS + hour * HOUR_MS))
+            cpu_s, executions = time.process_time() - began_s, company.ended - before
+            costs = {"executions": executions, "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1)}
+            measured.append({"month": month + 1, **costs, **_sizes(company, directory)})
+            print(*(f"{name} {measured[-1][name]:,}" for name in ("month", *JUDGED)), sep=", ", file=sys.stderr)
+    finally:
+        await company.stop()
+    return measured
+
+
+def _sizes(company: Company, directory: Path) -> Month:
+    core = company.node.core
+    core.machine.commit()
+    gc.collect()
+    with core.store.read() as view:
+        return {
+            "store_bytes": view.used_bytes,
+            "memory_bytes": private_bytes(os.getpid()),
+            "files_bytes": sum(512 * file.stat().st_blocks for file in directory.rglob("*.mdb")),
+            "python_blocks": sys.getallocatedblocks(),
+            "applied_index": core.machine.applied_index,
+            "rows": {name: count for name in TABLE_NAMES if (count := view.entries(getattr(view.tables, name)))},
+        }
+
+
+def drift_percent(months: Sequence[Month], figure: str) -> float:
+    """Returns the largest deviation of a later month from the second month, with its sign."""
+    return max((100 * (month[figure] / months[1][figure] - 1) for month in months[2:]), key=abs)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--months", type=int, default=12, help="months of 30 days, at least 3 (12)")
+    parser.add_argument("--data", type=Path, help="parent directory for the node's data (a temporary directory)")
+    parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
+    arguments = parser.parse_args()
+    if arguments.months < 3:
+        parser.error("--months must be at least 3, because later months are compared with the second")
+    with tempfile.TemporaryDirectory(prefix="raftsched-year-", dir=arguments.data) as directory:
+        months = asyncio.run(run(Path(directory), arguments.months))
+    drifts = {figure: drift_percent(months, figure) for figure in JUDGED}
+    within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}
+    result = {
+        "benchmark": "year",
+        **describe_run(arguments.data),
+        "months": months,
+        "drift_percent": {figure: round(drift, 1) for figure, drift in drifts.items()},
+        "bound_percent": BOUND_PERCENT,
+        "within_bound": within_bound,
+    }
+    text = json.dumps(result, indent=2)
+    if arguments.out is not None:
+        arguments.out.mkdir(parents=True, exist_ok=True)
+        (arguments.out / "year.json").write_text(text + "\n")
+    print(text)
+    return 0 if all(within_bound.values()) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
