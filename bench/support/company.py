@@ -97,7 +97,7 @@ class Company:
     async def _operate(self, day: int) -> None:
         """Makes the day's calls that are neither tasks nor deployments."""
         client, today = self._client, START + day * _DAY
-        dead = [one async for one in client.dead_letters()]
+        dead = [one.execution async for one in client.dead_letters()]
         replayed = [one.id for one in dead if one.handler == "order.charge"]
         discarded = [one.id for one in dead if one.id not in replayed]
         for call, ids in ((client.replay, replayed), (client.discard, discarded)):

@@ -20,7 +20,11 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
     "UPSTREAM_FAILED": lambda _, job: _may_lack_upstream(job),
-    "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
+    "OVERLAP": lambda _, job: bool(job.skipped) or job.has_backlog,
+    "CATCHING_UP": lambda _, job: job.is_backfilling,
+    "CALENDAR_EXCLUDED": lambda world, job: (
+        bool(job.spec.calendars) and min(world.model.closed[job.spec.namespace]) <= world.model.now_ms
+    ),
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.skipped) or any(one.deadline_ms for one in job.executions),
     "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),

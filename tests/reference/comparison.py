@@ -2,7 +2,7 @@
 breaks. Where the manual leaves an order open, the model first adopts the cluster's choice.
 """
 
-from tests.reference.jobs import ENDS, Job, ms
+from tests.reference.jobs import ENDS, Job, has_schedule, ms
 from tests.reference.node import READY_ENOUGH
 from tests.reference.world import RuleBroken, Seen, Step, World
 
@@ -45,6 +45,7 @@ def follow_time(world: World) -> None:
             job.exhausted_upstreams |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
     model.propagate_all()
     model.expire()
+    model.advance_backfills()
     model.propagate_all()
     while due := [job for job in model.due() if not stays_unfired(job)]:
         model.fire(min(due, key=lambda job: job.next_ms))
@@ -80,10 +81,22 @@ def _of_job(world: World, job: Job) -> str | None:
         "namespace": (real.namespace, spec.namespace),
         "upstreams": (sorted(real.depends_on), sorted(one.id for one in job.upstreams)),
         "settings": (
-            (real.handler, real.payload.decode(), real.labels, real.every, real.max_runs),
-            (spec.handler, spec.payload, spec.labels, spec.every, spec.max_runs),
+            (
+                real.handler,
+                real.payload.decode(),
+                real.labels,
+                real.every,
+                real.cron,
+                real.start_deadline,
+                real.max_runs,
+            ),
+            (spec.handler, spec.payload, spec.labels, spec.every, spec.cron, spec.start_deadline, spec.max_runs),
         ),
     }
+    if job.backfill:
+        found = world.client.get_backfill(job.backfill.id)
+        left = found.total - found.fired - found.passed_over
+        pairs["backfill"] = (found.state, left), (job.backfill.state, len(job.backfill.ticks_ms))
     if real.state == job.state == "SCHEDULED":
         pairs["next time"] = ms(real.next_run_time), job.next_ms
     return next((f"has the {name} {is_}, not {must}" for name, (is_, must) in pairs.items() if is_ != must), None)
@@ -122,7 +135,7 @@ def _follow_retention(world: World) -> None:
         for one in job.executions:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
-        if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in present):
+        if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
             # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
             job.skipped.clear()
         is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)

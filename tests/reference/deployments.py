@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
-from tests.reference.jobs import ONCE, Job
+from tests.reference.jobs import ENDS, ONCE, Job, has_schedule
 from tests.reference.model import Model, Notification
 
 Resource = JobSpec | WorkflowSpec
@@ -31,7 +31,7 @@ def in_order(resources: Sequence[Named]) -> list[Named]:
 
 
 def _shape(nodes: Sequence[Node]) -> dict[str, object]:
-    return {node.name: (set(node.depends_on), node.rule, node.job.every) for node in nodes}
+    return {node.name: (set(node.depends_on), node.rule, node.job.name, has_schedule(node.job)) for node in nodes}
 
 
 def _is_remembered(job: Job) -> bool:
@@ -59,7 +59,11 @@ class Deployments(Model):
 
     def named(self, key: Key) -> list[Job]:
         """Returns the name's current job, or its workflow's steps. Retention may have removed them."""
-        return self.members(self.ids_by_name[key][-1]) if key in self.ids_by_name else []
+        return self.members(self.ids_by_name[key][-1]) if key in self.ids_by_name else self.named_steps(key)[-1:]
+
+    def named_steps(self, key: Key) -> list[Job]:
+        """Returns the steps that have had this job name, oldest first."""
+        return [job for job in self.jobs.values() if job.workflow and (job.spec.namespace, job.spec.name) == key]
 
     def members(self, number: int) -> list[Job]:
         return self.steps(number) or [self.jobs[number]] if number else []
@@ -67,6 +71,7 @@ class Deployments(Model):
     def predecessors(self, key: Key) -> list[Job]:
         """Returns the name's earlier jobs that are still finishing their work. Commands by name affect them too."""
         earlier = [self.members(number) for number in self.ids_by_name.get(key, [])[:-1]]
+        earlier += [sorted(job.predecessors, key=lambda one: one.id) for job in self.named_steps(key)[-1:]]
         return [job for jobs in earlier for job in jobs if not job.has_finished_retiring]
 
     def replaced_by(self, workflow: int) -> list[Job]:
@@ -123,6 +128,12 @@ class Deployments(Model):
         is_refused = any(job.is_paused or job.is_retired or (job.recurs and self.would_overlap(job)) for job in roots)
         return [] if is_refused else roots
 
+    def _must_backfill_wait(self, job: Job) -> bool:
+        current = next((ids[-1] for ids in self.ids_by_name.values() if job.workflow in ids), 0) or job.workflow
+        states = {one.state for one in self.steps(current) if job.workflow and not one.is_gone}
+        is_workflow_paused = states & {"PAUSED", "SCHEDULED", "BLOCKED"} == {"PAUSED"}
+        return is_workflow_paused or super()._must_backfill_wait(job)
+
     # --- deployments ---
 
     def pruned_names(self, namespace: str, resources: Sequence[Resource]) -> list[Key]:
@@ -131,12 +142,19 @@ class Deployments(Model):
         return sorted(key for key in self.owned if key[0] == namespace and key[1] not in kept)
 
     def accepts(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool | None:
-        """Whether the apply must be accepted: every upstream is among the resources, or remains in the cluster.
+        """Whether the apply must be accepted: every upstream is among the resources, or remains in the cluster, and
+        the job name of each new step is free, or is freed by the same call.
 
         Returns None if the manual leaves it open. That is the case if each job with a missing upstream has already run,
         or already depends on that upstream.
         """
-        pruned_names, listed = self.pruned_names(namespace, resources) if prune else [], {one.name for one in resources}
+        pruned_names = self.pruned_names(namespace, resources) if prune else []
+        listed = {one.name: one for one in resources}
+        for one in resources:
+            for holder, key in self._name_sources(namespace, one):
+                is_freed = key in pruned_names or (key[1] in listed and not self._has_run(namespace, listed[key[1]]))
+                if not (is_freed or holder.state in (*ENDS, "COMPLETED") or self._has_run(namespace, one)):
+                    return False
         outside = [(one, name) for one in resources for name in getattr(one, "depends_on", ()) if name not in listed]
         if any((namespace, name) in pruned_names for _, name in outside):
             return False
@@ -145,6 +163,25 @@ class Deployments(Model):
             if name not in self._upstreams_by_name(key) and not any(job.has_fired for job in self.named(key)):
                 return False
         return None if lost else True
+
+    def _has_run(self, namespace: str, workflow: WorkflowSpec) -> bool:
+        recurs = any(has_schedule(node.job) for node in workflow.nodes)
+        return self._outcome_of_ended(self.named((namespace, workflow.name)), recurs=recurs) == "ALREADY_RAN"
+
+    def _name_sources(self, namespace: str, resource: Resource) -> list[tuple[Job, Key]]:
+        """Returns the steps of other workflows whose job names the resource takes, each with its workflow's key."""
+        return [
+            (job, key)
+            for node in getattr(resource, "nodes", ())
+            if node.job.name
+            for job in self.named((namespace, node.job.name))
+            for key, ids in self.ids_by_name.items()
+            if job.workflow in ids and key[1] != resource.name and not (job.is_retired or job.is_gone)
+        ]
+
+    def freeing(self, namespace: str, resources: Sequence[Resource]) -> set[Key]:
+        """Returns the workflows that an apply changes or prunes first, because they give up a job name."""
+        return {key for one in resources for _, key in self._name_sources(namespace, one)}
 
     def _upstreams_by_name(self, key: Key) -> dict[str | None, Job]:
         """Returns the upstreams of the name's current job, by their names."""
@@ -156,7 +193,8 @@ class Deployments(Model):
         The cluster's `reported` results supply new job ids.
         """
         outcomes, self._early, self._too_early = {}, [], []
-        for one in in_order(resources):
+        freeing = self.freeing(namespace, resources)
+        for one in sorted(in_order(resources), key=lambda one: (namespace, one.name) not in freeing):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
             outcomes[one.name] = ensure((namespace, one.name), one, reported[one.name])
             for job in self.named((namespace, one.name)):
@@ -189,6 +227,7 @@ class Deployments(Model):
             begun.add(ONCE)
         for job in jobs:
             job.is_pruned = True
+            self.cancel_backfill(job)
         for job in roots:
             unbegun = [one for one in job.unfinished if not one.attempts]
             if not job.workflow and unbegun and unbegun == job.unfinished:
@@ -204,7 +243,7 @@ class Deployments(Model):
         named = {name: job for name in spec.depends_on for job in self.named((key[0], name)) if _is_remembered(job)}
         known = self._upstreams_by_name(key) | named
         upstreams = [known[name] for name in spec.depends_on if name in known]
-        outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
+        outcome = self._outcome_of_ended(old, recurs=has_schedule(spec) or any(one.recurs for one in upstreams))
         if outcome is None:
             if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):
                 return self._update(old, [spec])
@@ -222,7 +261,7 @@ class Deployments(Model):
         if spec.adopt_id and not self.named(key):
             self.name(key, spec.adopt_id)
         old = self.named(key)
-        outcome = self._outcome_of_ended(old, recurs=any(node.job.every for node in spec.nodes))
+        outcome = self._outcome_of_ended(old, recurs=any(has_schedule(node.job) for node in spec.nodes))
         if any(job.is_deleted for job in old) and any(job.has_fired for job in old):
             # The manual leaves open whether a one-off workflow forgets its run with a deleted step.
             outcome = reported.outcome
@@ -276,10 +315,17 @@ class Deployments(Model):
             if outcome == "REPLACED" and ((before and before.is_paused) or had_paused_queue or is_new_in_pause):
                 self.pause(job)
             job.predecessors = [one for one in self.predecessors(key) if one.step == job.step]
+            if job.workflow and job.spec.name:
+                namesakes = self.named_steps((key[0], job.spec.name))[:-1]
+                job.predecessors += [
+                    one for one in namesakes if (one.is_retired or one in old) and one not in job.predecessors
+                ]
         old_by_step = {job.step: job for job in old}
         for job in live.values():
-            if job.spec.every:
-                successors = [one for one in new if one.spec.every and old_by_step.get(one.step, roots[0]) is job]
+            if has_schedule(job.spec):
+                successors = [
+                    one for one in new if has_schedule(one.spec) and old_by_step.get(one.step, roots[0]) is job
+                ]
                 self._hand_over_ticks(job, successors)
         for job in old:
             if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
@@ -364,6 +410,6 @@ class Deployments(Model):
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:
             job.is_retired = True
-            if job.spec.every and not job.is_cancelled:
+            if has_schedule(job.spec) and not job.is_cancelled:
                 self.drop_due(job)
                 job.is_paused = False

@@ -1,7 +1,7 @@
 """The jobs and executions of the reference model, and the facts that follow from their fields."""
 
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 from raftsched.client import JobSpec
 
@@ -13,6 +13,27 @@ ENDS = {"SUCCEEDED": "succeeded", "DEAD_LETTER": "failed", "CANCELLED": "skipped
 
 def ms(value: datetime | timedelta) -> int:
     return round(1000 * (value.timestamp() if isinstance(value, datetime) else value.total_seconds()))
+
+
+def moment(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(time_ms / 1000, UTC)
+
+
+def has_schedule(spec: JobSpec) -> bool:
+    """Whether the job ticks each minute: by an interval, or by a cron expression with its namespace's calendar."""
+    return bool(spec.every or spec.cron)
+
+
+@dataclass(eq=False)
+class Backfill:
+    id: int
+    # The ticks that it has yet to fire, oldest first.
+    ticks_ms: list[int]
+    interval_ms: int
+    # The time at which it next tries to fire.
+    next_ms: int
+    # RUNNING, DONE or CANCELLED.
+    state: str = "RUNNING"
 
 
 @dataclass(eq=False)
@@ -29,6 +50,8 @@ class Execution:
     may_begin: bool = True
     # The time at which an upstream's outcome put it into the overlap queue.
     queued_ms: int = 0
+    fired_ms: int = 0
+    is_backfilled: bool = False
     # The id is learned from the cluster.
     id: int = 0
     # Its position among all executions, in the order of their starts.
@@ -60,7 +83,7 @@ class Job:
     next_ms: int | None = None
     fired: int = 0
     is_paused: bool = False
-    # The job is COMPLETED, and a pause of the job, its workflow or its successor has stopped its overlap queue.
+    # The job is COMPLETED, and a pause of the job, its workflow or its successor has stopped its `has_backlog` work.
     is_queue_paused: bool = False
     # The start and the end of its last pause.
     paused_ms: int = 0
@@ -84,6 +107,8 @@ class Job:
     lost_results: list["Job"] = field(default_factory=list)
     executions: list[Execution] = field(default_factory=list)
     queued: list[Execution] = field(default_factory=list)
+    # Its newest backfill.
+    backfill: Backfill | None = None
     skipped: set[int] = field(default_factory=set)
     # By occurrence: each upstream's outcome, and whether the rule has "started" the job or is "unmet".
     outcomes: dict[int, dict["Job", str]] = field(default_factory=dict)
@@ -104,7 +129,7 @@ class Job:
 
     @property
     def recurs(self) -> bool:
-        return bool(self.spec.every) or any(upstream.recurs for upstream in self.upstreams)
+        return has_schedule(self.spec) or any(upstream.recurs for upstream in self.upstreams)
 
     @property
     def successor(self) -> "Job | None":
@@ -129,6 +154,21 @@ class Job:
             if job is self or not job.has_finished_retiring
             for one in job.unfinished
         ]
+
+    @property
+    def is_backfilling(self) -> bool:
+        return self.backfill is not None and self.backfill.state == "RUNNING"
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether it has queued or backfilled ticks left to start, which outlast its schedule."""
+        return bool(self.queued) or self.is_backfilling
+
+    def is_backfilled(self, time_ms: int) -> bool:
+        """Whether a backfill has run the tick in this job or in a transitive upstream."""
+        return any(
+            one.is_backfilled and one.time_ms == time_ms and not one.is_removed for one in self.executions
+        ) or any(one.is_backfilled(time_ms) for one in self.upstreams if not one.is_cancelled)
 
     @property
     def is_running(self) -> bool:

@@ -3,13 +3,13 @@
 Each method specifies the effect of one call. A method returns False if the call must be refused.
 """
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
 from raftsched.client import JobSpec
-from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, ms
+from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Backfill, Execution, Job, has_schedule, ms
 
 MISSED_AFTER_MS = 1_000
 # A pseudo outcome. Successes that are reported together count as finished only after downstreams have received them
@@ -61,6 +61,8 @@ class Model:
         self._too_early: list[tuple[Job, Notification]] = []
         # All executions, in the order of their numbers.
         self.started: list[Execution] = []
+        # By namespace: the minutes that its calendar excludes.
+        self.closed: defaultdict[str, set[int]] = defaultdict(set)
 
     def present(self) -> list[Job]:
         return [job for job in self.jobs.values() if not job.is_gone]
@@ -81,12 +83,19 @@ class Model:
             if job.state == "SCHEDULED" and not job.is_retired and (job.next_ms or 0) <= self.now_ms
         ]
 
+    def tick_after(self, job: Job, time_ms: int) -> int | None:
+        """Returns the next tick of the job's schedule, or None if it has no schedule."""
+        tick_ms = (time_ms // MINUTE_MS + 1) * MINUTE_MS
+        while job.spec.calendars and tick_ms in self.closed[job.spec.namespace]:
+            tick_ms += MINUTE_MS
+        return tick_ms if has_schedule(job.spec) else None
+
     # --- calls about jobs ---
 
     def create(self, number: int, spec: JobSpec, upstreams: Iterable[Job], workflow: int = 0, step: str = "") -> Job:
         job = self.jobs[number] = Job(number, spec, [*upstreams], workflow, step)
-        if spec.every:
-            job.next_ms = (self.now_ms // MINUTE_MS + 1) * MINUTE_MS
+        if has_schedule(spec):
+            job.next_ms = self.tick_after(job, self.now_ms)
         elif not job.upstreams:
             job.next_ms = self.now_ms + ms(spec.delay)
         for upstream in job.upstreams:
@@ -101,7 +110,7 @@ class Model:
     def pause(self, job: Job) -> bool:
         if job.state == "PAUSED" or job.is_queue_paused:
             return True
-        if job.state == "COMPLETED" and job.queued:
+        if job.state == "COMPLETED" and job.has_backlog:
             self.pause_queue(job)
         elif job.state in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED"):
             job.is_paused, job.paused_ms = True, self.now_ms
@@ -112,7 +121,7 @@ class Model:
         return True
 
     def pause_queue(self, job: Job) -> None:
-        job.is_queue_paused = job.state == "COMPLETED" and bool(job.queued)
+        job.is_queue_paused = job.state == "COMPLETED" and job.has_backlog
 
     def _resume_queue(self, job: Job) -> None:
         if job.is_queue_paused:
@@ -137,7 +146,9 @@ class Model:
 
     def cancel(self, job: Job) -> bool:
         if not job.is_cancelled:
-            if job.is_running or ((job.has_fired or job.state == "COMPLETED") and not (job.unfinished or job.queued)):
+            if job.is_running or (
+                (job.has_fired or job.state == "COMPLETED") and not (job.unfinished or job.has_backlog)
+            ):
                 return False
             self.stop(job)
             job.is_cancelled = True
@@ -154,6 +165,7 @@ class Model:
         """Cancels a job by force. A job that has had its only run keeps the state of that run."""
         if job.is_cancelled:
             return
+        self.cancel_backfill(job)
         # Downstreams learn of the dropped occurrences only through the cancel.
         self.drop_queued(job, notifies=False)
         for execution in job.unfinished:
@@ -177,6 +189,52 @@ class Model:
 
     def trigger(self, job: Job, time_ms: int, payload: str | None = None) -> None:
         self._offer(Execution(job, time_ms, payload or "", payload is not None, self._deadline_ms(job, time_ms)))
+
+    # --- calendars and backfills ---
+
+    def put_calendar(self, namespace: str, closed: set[int]) -> None:
+        """Changes a calendar. The change must spare the past and the next minute."""
+        self.closed[namespace] = closed
+        for job in self.present():
+            if job.spec.calendars and (job.next_ms or 0) > self.now_ms:
+                job.next_ms = self.tick_after(job, self.now_ms)
+
+    def past_ticks(self, job: Job, start_ms: int, end_ms: int) -> list[int]:
+        """Returns the ticks in a range, without those that the schedule will still run."""
+        ticks_ms, tick_ms = [], start_ms - 1
+        while (tick_ms := self.tick_after(job, tick_ms)) < min(end_ms, job.next_ms or end_ms):
+            ticks_ms.append(tick_ms)
+        return ticks_ms
+
+    def create_backfill(self, job: Job, number: int, ticks_ms: list[int], interval_ms: int) -> None:
+        ran = {one.time_ms for one in (*job.executions, *job.queued)}
+        # Behind a removed execution, the cluster cannot tell which ticks have run.
+        later_ms = [*(one.fired_ms for one in job.executions), self.now_ms][1:]
+        unknown_ms = max((at for one, at in zip(job.executions, later_ms, strict=True) if one.is_removed), default=0)
+        left = [tick_ms for tick_ms in ticks_ms if tick_ms not in ran and tick_ms > unknown_ms]
+        job.backfill = Backfill(number, left, interval_ms, self.now_ms, "RUNNING" if left else "DONE")
+
+    def cancel_backfill(self, job: Job) -> None:
+        if job.is_backfilling:
+            job.backfill.state = "CANCELLED"
+
+    def advance_backfills(self) -> None:
+        """Fires one tick of each backfill whose interval has passed, unless a pause or an overlap policy forbids it."""
+        due = [job for job in self.present() if job.is_backfilling and job.backfill.next_ms <= self.now_ms]
+        for job in sorted(due, key=lambda job: (job.backfill.next_ms, job.backfill.id)):
+            backfill = job.backfill
+            backfill.next_ms = self.now_ms + backfill.interval_ms
+            if not self._must_backfill_wait(job):
+                self._start(Execution(job, backfill.ticks_ms.pop(0), "", is_backfilled=True))
+                backfill.state = "RUNNING" if backfill.ticks_ms else "DONE"
+
+    def _must_backfill_wait(self, job: Job) -> bool:
+        successors = [one for one in self.present() if job in one.predecessors and not one.is_retired]
+        return job.is_queue_paused or any(
+            one.state == "PAUSED"
+            or (one.spec.overlap not in ("ALLOW", "UNSPECIFIED") and (one.overlapping or one.queued))
+            for one in (job, *successors)
+        )
 
     # --- calls about executions ---
 
@@ -258,12 +316,13 @@ class Model:
         if 0 < spec.max_runs <= job.fired:
             job.next_ms = None
             return
-        job.next_ms = time_ms + MINUTE_MS if spec.every else None
+        job.next_ms = self.tick_after(job, time_ms)
         is_latest = job.next_ms is None or job.next_ms > self.now_ms
         was_paused = job.paused_ms <= time_ms <= job.resumed_ms and self.now_ms - time_ms > MISSED_AFTER_MS
-        is_kept = spec.catch_up == "ALL" or (is_latest and not (spec.catch_up == "NONE" and was_paused))
+        is_missed = was_paused or self.now_ms - time_ms > MINUTE_MS
+        is_kept = spec.catch_up == "ALL" or (is_latest and not (spec.catch_up == "NONE" and is_missed))
         execution = Execution(job, time_ms, "", deadline_ms=self._deadline_ms(job, time_ms))
-        if not spec.every:
+        if not has_schedule(spec):
             job.fired = 1
             self._start(execution)
             self.expire()
@@ -310,7 +369,7 @@ class Model:
         """Records the due times as skipped, and ends the schedule."""
         while job.next_ms is not None and job.next_ms <= self.now_ms:
             self.skip(job, job.next_ms)
-            job.next_ms = job.next_ms + MINUTE_MS if job.spec.every else None
+            job.next_ms = self.tick_after(job, job.next_ms)
         job.next_ms = None
 
     def would_overlap(self, job: Job) -> bool:
@@ -341,6 +400,7 @@ class Model:
 
     def _start(self, execution: Execution) -> None:
         self.started.append(execution)
+        execution.fired_ms = self.now_ms
         execution.number, execution.spec = len(self.started), execution.spec or execution.job.spec
         if not execution.has_own_payload:
             execution.payload = execution.job.spec.payload
@@ -349,7 +409,7 @@ class Model:
             execution.job.order.remove(execution.time_ms)
 
     def _start_queued(self, job: Job) -> None:
-        job.is_queue_paused &= bool(job.queued)
+        job.is_queue_paused &= job.has_backlog
         while job.queued and not (job.overlapping or job.is_paused or job.is_queue_paused):
             # A queued occurrence uses its job's current settings.
             one = job.queued.pop(0)
@@ -402,8 +462,11 @@ class Model:
     def ends(self, job: Job, key: int) -> list[str | None]:
         """Returns each upstream's outcome for an occurrence, or None for an upstream that may still run."""
         outcomes = job.outcomes.get(ONCE, {}) | job.outcomes.get(key, {})
+        # A skip that the job has counted before a backfill began stays counted until that upstream runs the tick.
+        counted = job.absent.get(key, {}) if job.is_backfilled(key) else {}
         return [
-            outcomes.get(one) or ("skipped" if self._will_not_run(one, key, job) else None) for one in job.upstreams
+            outcomes.get(one) or ("skipped" if one in counted or self._will_not_run(one, key, job) else None)
+            for one in job.upstreams
         ]
 
     def _will_not_run(self, job: Job, time_ms: int, downstream: Job) -> bool:
@@ -418,7 +481,7 @@ class Model:
             has_skipped = time_ms in job.skipped and not (job.is_gone or job.upstreams)
             return has_skipped or not any(notification.job is job for notification in self._notifications)
         if not job.upstreams:
-            return time_ms in job.skipped
+            return time_ms in job.skipped and not downstream.is_backfilled(time_ms)
         # A downstream that was created after this job finished the tick has not received the outcome. A finished
         # occurrence is forgotten, so that downstream consults this job's upstreams instead.
         if time_ms in job.decided and (
@@ -426,7 +489,9 @@ class Model:
         ):
             return True
         is_known = time_ms in job.outcomes and not job.has_finished_tick(time_ms)
-        return not is_known and all(self._will_not_run(one, time_ms, job) for one in job.upstreams if one.recurs)
+        return not (is_known or downstream.is_backfilled(time_ms)) and all(
+            self._will_not_run(one, time_ms, job) for one in job.upstreams if one.recurs
+        )
 
     def evaluate(self, job: Job) -> None:
         for key in [*filter(job.outcomes.__contains__, job.order), *sorted(job.outcomes)]:
@@ -464,7 +529,8 @@ class Model:
         for job in [job for job in among if job.is_retired and not (job.has_finished_retiring or job in self.spared)]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             if not any(
-                step.unfinished or step.has_pending_run or (step.queued and not step.is_paused) for step in jobs
+                step.unfinished or step.is_backfilling or step.has_pending_run or (step.queued and not step.is_paused)
+                for step in jobs
             ):
                 for step in jobs:
                     self.stop(step)

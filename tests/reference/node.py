@@ -25,7 +25,7 @@ from raftsched.api.server import _public_services
 from raftsched.cli.main import main
 from raftsched.client import SyncClient, sync
 from raftsched.client.transport import channels
-from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop
+from raftsched.dispatch import bulk_loop, fire_ahead, fire_loop, tick_loop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings
@@ -73,6 +73,7 @@ class Node(LocalCore):
         self._fire = fire_loop.FireLoop(
             node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
         )
+        self._ticks = tick_loop.TickLoop(machine=self.machine, submit=self._propose, clock=self, on_result=lambda: None)
         gate = CoreGate(self)
         services = _public_services(gate, self.wall_ms, AlertSettings())
         self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
@@ -96,7 +97,7 @@ class Node(LocalCore):
     def run_until_idle(self) -> None:
         """Runs all background loops until none has work left."""
         self._apply_tick()
-        self._run_loops(self._tick, self._step_bulk, self._step_fire)
+        self._run_loops(self._tick, self._step_bulk, self._step_tick_tables, self._step_fire)
         self.machine.commit()
 
     def reclaim(self) -> None:
@@ -126,6 +127,11 @@ class Node(LocalCore):
     def _step_bulk(self) -> bool:
         index = self.machine.applied_index
         self._bulk.step(self._monotonic_s)
+        return self.machine.applied_index > index
+
+    def _step_tick_tables(self) -> bool:
+        index = self.machine.applied_index
+        self._ticks.step()
         return self.machine.applied_index > index
 
     def _step_fire(self) -> bool:

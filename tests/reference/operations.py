@@ -4,7 +4,7 @@ Each operation chooses an interface (SDK, command line or bulk action), calls th
 operation that finds nothing to act on leaves the step's text empty.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -12,10 +12,10 @@ from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns
 from tests.reference import comparison, rules
-from tests.reference.deployments import Resource
-from tests.reference.jobs import MINUTE_MS, Execution, Job, ms
+from tests.reference.deployments import Key, Resource
+from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.node import READY_ENOUGH
-from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, describe
+from tests.reference.specs import CALENDAR, LABELS, WORKFLOW_NAMES, Specs, calendar_of, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
 APPLICATION = "shop"
@@ -109,18 +109,41 @@ def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> No
     pruned_names = model.pruned_names(namespace, resources) if prune else []
     step.text += " -> " + ", ".join(f"{name} {one.outcome} {one.id}" for name, one in results.items())
     step.targets = [job for name in results for job in model.named((namespace, name))]
-    outcomes = model.deploy(namespace, resources, results)
-    for key in pruned_names:
-        if key[1] in results or not all(job.is_gone for job in model.named(key)):
-            outcomes[key[1]] = "PRUNED"
-            model.prune(key)
-        # The cluster may have forgotten the owner with the name's last job.
-        model.owned.discard(key)
+    freeing = model.freeing(namespace, resources)
+    outcomes = _prune(world, [key for key in pruned_names if key in freeing], results)
+    outcomes |= model.deploy(namespace, resources, results)
+    outcomes |= _prune(world, [key for key in pruned_names if key not in freeing], results)
     for one in resources if way != "ensure" else ():
         outcomes[one.name] = model.own((namespace, one.name), outcomes[one.name])
     step.targets += [job for name in results for job in model.named((namespace, name))]
     step.is_audited = any(one.changed for one in results.values())
     rules.check_outcomes(outcomes, results)
+
+
+def _prune(world: World, keys: list[Key], reported: Container[str]) -> dict[str, str]:
+    model, outcomes = world.model, {}
+    for key in keys:
+        if key[1] in reported or not all(job.is_gone for job in model.named(key)):
+            outcomes[key[1]] = "PRUNED"
+            model.prune(key)
+        # The cluster may have forgotten the owner with the name's last job.
+        model.owned.discard(key)
+    return outcomes
+
+
+def change_calendar(world: World, step: Step) -> None:
+    """Closes and opens some of the coming minutes. It may first try to delete the calendar."""
+    client, first_ms = world.clients[step.namespace], (world.node.now_ms // MINUTE_MS + 3) * MINUTE_MS
+    coming = {first_ms + minute * MINUTE_MS for minute in range(5) if step.rng.random() < 0.5}
+    closed = {time_ms for time_ms in world.model.closed[step.namespace] if time_ms < first_ms} | coming
+    step.text = f"calendar put, closing the minutes {[moment(time_ms).minute for time_ms in sorted(closed)]}"
+    if step.rng.random() < 0.3:
+        step.text = f"calendar delete; {step.text}"
+        is_used = any(job.spec.calendars and job.next_ms for job in _jobs(world, step))
+        expect(attempt(client.delete_calendar, CALENDAR), not is_used, 0)
+    step.is_audited = closed != world.model.closed[step.namespace]
+    step.rng.choice((client.put_calendar, client.ensure_calendar))(calendar_of(closed))
+    world.model.put_calendar(step.namespace, closed)
 
 
 # --- changing jobs ---
@@ -214,7 +237,7 @@ def update_job(world: World, step: Step) -> None:
 
 
 def trigger_job(world: World, step: Step) -> None:
-    if jobs := [job for job in _jobs(world, step) if job.spec.every and not job.is_retired]:
+    if jobs := [job for job in _jobs(world, step) if has_schedule(job.spec) and not job.is_retired]:
         job, payload = step.rng.choice(jobs), step.rng.choice((None, Specs(step.rng, world.features).payload()))
         key = _id_or_name(world, step, job)
         step.text, step.targets = f"job trigger {key}" + (f" --payload {payload}" if payload else ""), [job]
@@ -222,6 +245,29 @@ def trigger_job(world: World, step: Step) -> None:
         if expect(response, not job.is_cancelled, 0):
             world.model.trigger(job, ms(response.scheduled_for), payload)
             step.is_audited = not response.skipped
+
+
+def backfill_job(world: World, step: Step) -> None:
+    """Backfills some of the last minutes, or cancels a backfill."""
+    if not (jobs := [job for job in _jobs(world, step) if has_schedule(job.spec)]):
+        return
+    model, client = world.model, world.clients[step.namespace]
+    (job,) = step.targets = step.rng.choices(jobs, [1 if job.is_cancelled else 10 for job in jobs])
+    if job.backfill and step.rng.random() < 0.25:
+        step.text, step.is_audited = f"backfill cancel {job.backfill.id} of {job}", job.is_backfilling
+        client.cancel_backfill(job.backfill.id)
+        model.cancel_backfill(job)
+        return
+    key, minutes, interval_s = _id_or_name(world, step, job), step.rng.randint(1, 4), step.rng.choice((1, 40))
+    step.text = f"backfill create {key} for the last {minutes} minutes --interval {interval_s}s"
+    span_ms = model.now_ms - minutes * MINUTE_MS, model.now_ms
+    ticks_ms = model.past_ticks(job, *span_ms)
+    # At a lower priority, its runs would be exempt from the round-robin of rule 8.
+    priority = world.seen.jobs[job.id].priority
+    response = attempt(client.create_backfill, key, *map(moment, span_ms), interval=interval_s, priority=priority)
+    if expect(response, bool(ticks_ms) and not (job.is_cancelled or job.is_retired or job.is_backfilling), 0):
+        model.create_backfill(job, response.id, ticks_ms, 1_000 * interval_s)
+        step.is_audited = True
 
 
 def change_workflow(world: World, step: Step) -> None:
@@ -460,6 +506,8 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     change_jobs: (8, "job commands"),
     update_job: (3, "job commands"),
     trigger_job: (2, "schedules"),
+    backfill_job: (6, "backfills"),
+    change_calendar: (3, "calendars"),
     change_workflow: (6, "workflow commands"),
     change_with_bad_filter: (1, "job commands"),
     change_executions: (10, None),

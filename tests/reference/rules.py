@@ -115,6 +115,12 @@ def names_resolve_to_current_jobs(world: World, step: Step) -> Iterator[str]:
             found = attempt(client.get_workflow if jobs[0].workflow else client.get, name)
             if isinstance(found, RaftschedError) or found.id != ids[-1]:
                 yield f"the name {name} does not lead to {ids[-1]}"
+    for job in step.targets:
+        key = job.spec.namespace, job.spec.name
+        if job.spec.name and world.model.named_steps(key)[-1:] == [job] and not job.is_gone:
+            found = attempt(world.clients[key[0]].get, key[1])
+            if isinstance(found, RaftschedError) or found.id != job.id:
+                yield f"the name {key[1]} does not lead to {job}"
 
 
 def records_are_true(world: World, step: Step) -> Iterator[str]:
@@ -170,9 +176,11 @@ def _end_in_run(job: Job, time_ms: int) -> str | None:
 
 
 def _may_start(job: Job, time_ms: int) -> bool:
-    """Whether the step waits for its time or for a resume."""
+    """Whether the step waits for its time, a backfill or a resume."""
     if job.is_cancelled or job.has_fired:
         return False
+    if job.is_backfilling and time_ms in job.backfill.ticks_ms:
+        return True
     if job.upstreams:
         return job.is_paused and job.decided.get(time_ms if job.recurs else ONCE) != "started"
     return job.next_ms is not None and (not job.recurs or job.next_ms <= time_ms)

@@ -3,10 +3,11 @@
 import random
 from collections.abc import Mapping
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import Any
 
 from raftsched.client import (
+    Calendar,
     CatchUpPolicy,
     DependencyRule,
     JobSpec,
@@ -17,6 +18,7 @@ from raftsched.client import (
     WorkflowSpec,
 )
 from tests.reference.deployments import Resource
+from tests.reference.jobs import MINUTE_MS, has_schedule, moment
 from tests.unit.api.support import START_MS
 
 # Every payload contains this word, and no audit record may contain it.
@@ -26,10 +28,14 @@ LABELS = ("test", "prod")
 # A job depends only on names earlier in this tuple. The order is deliberately not alphabetical.
 JOB_NAMES = ("b", "e", "a", "d", "c")
 WORKFLOW_NAMES = ("etl", "sync")
+# A job name that moves between the steps of all workflows. With only one, two workflows never have to swap names.
+_MOVING_NAME = "load"
+CALENDAR = "closed"
 _RULES = [rule for rule in DependencyRule if rule != DependencyRule.UNSPECIFIED]
 _OVERLAPS = [policy for policy in OverlapPolicy if policy != OverlapPolicy.UNSPECIFIED]
 _CATCH_UPS = [policy for policy in CatchUpPolicy if policy != CatchUpPolicy.UNSPECIFIED]
-_EACH_MINUTE = {"every": timedelta(minutes=1), "start": datetime.fromtimestamp(START_MS / 1000, UTC)}
+_EACH_MINUTE = {"every": timedelta(minutes=1), "start": moment(START_MS)}
+_EACH_OPEN_MINUTE = {"cron": "* * * * *", "calendars": (CALENDAR,)}
 
 
 class Specs:
@@ -47,13 +53,15 @@ class Specs:
     def root(self, *, recurs: bool, name: str | None = None) -> JobSpec:
         rng = self._rng
         if not recurs:
-            return self._job(name=name, delay=timedelta(seconds=rng.choice((0, 0, 50))))
+            return self._job(
+                name=name, delay=timedelta(seconds=rng.choice((0, 0, 50))), start_deadline=self._deadline()
+            )
         return self._job(
             name=name,
-            **_EACH_MINUTE,
+            **(_EACH_OPEN_MINUTE if "calendars" in self._features else _EACH_MINUTE),
             **self._overlap(rng.choice(_OVERLAPS)),
             catch_up=rng.choice(_CATCH_UPS),
-            start_deadline=timedelta(seconds=30) if self._draws("start deadlines") else None,
+            start_deadline=self._deadline(),
             max_runs=rng.randint(1, 3) if name and self._draws("max_runs") else 0,
         )
 
@@ -89,18 +97,31 @@ class Specs:
             _remove(file, name)
             return None
         if isinstance(old, JobSpec) and change == "settings":
-            overlap = self._overlap(rng.choice(_OVERLAPS)) if old.every else {}
-            file[name] = replace(old, payload=self.payload(), **overlap)
+            overlap = self._overlap(rng.choice(_OVERLAPS)) if has_schedule(old) else {}
+            deadline = None if old.depends_on else self._deadline()
+            file[name] = replace(old, payload=self.payload(), start_deadline=deadline, **overlap)
         elif isinstance(old, WorkflowSpec) and change == "settings":
             nodes = [replace(node, job=replace(node.job, payload=self.payload())) for node in old.nodes]
             file[name] = WorkflowSpec(name, nodes)
         elif name in WORKFLOW_NAMES:
-            nodes = self.nodes(recurs=any(node.job.every for node in old.nodes) if old else self.recurs())
+            nodes = self.nodes(recurs=any(has_schedule(node.job) for node in old.nodes) if old else self.recurs())
             roots = {node.name: node for node in old.nodes if not node.depends_on} if old else {}
             file[name] = WorkflowSpec(name, [roots.get(node.name, node) for node in nodes])
+            if "named steps" in self._features:
+                self._name_steps(file, name)
         else:
             file[name] = self._listed_job(file, name, kinds.get(name, self.recurs()))
         return file[name]
+
+    def _name_steps(self, file: dict[str, Resource], name: str) -> None:
+        """Gives job names to some steps of a workflow. It may take _MOVING_NAME from another workflow of the file."""
+        names = [f"{name}-{node.name}" if self._draws("named steps") else None for node in file[name].nodes]
+        if self._rng.random() < 0.7:
+            names[self._rng.randrange(len(names))] = _MOVING_NAME
+            for other in file.keys() & WORKFLOW_NAMES:
+                kept = [None if node.job.name == _MOVING_NAME else node.job.name for node in file[other].nodes]
+                file[other] = _with_job_names(file[other], kept)
+        file[name] = _with_job_names(file[name], names)
 
     def _listed_job(self, file: dict[str, Resource], name: str, recurs: bool) -> JobSpec:
         """Returns a new spec for the name. A name stays one-off or recurring for as long as the file contains it."""
@@ -122,6 +143,9 @@ class Specs:
             **settings,
         )
 
+    def _deadline(self) -> timedelta | None:
+        return timedelta(seconds=self._rng.choice((30, 90))) if self._draws("start deadlines") else None
+
     def _overlap(self, policy: OverlapPolicy) -> dict[str, Any]:
         return {"overlap": policy, "overlap_limit": 3 if policy == OverlapPolicy.QUEUE else 0}
 
@@ -133,8 +157,17 @@ class Specs:
         return sorted({self._rng.choice([*names, names[-1]]) for _ in range(self._rng.randint(1, 3))})
 
 
+def calendar_of(closed: set[int]) -> Calendar:
+    return Calendar(CALENDAR, windows=[(moment(time_ms), moment(time_ms + MINUTE_MS)) for time_ms in sorted(closed)])
+
+
+def _with_job_names(workflow: WorkflowSpec, names: list[str | None]) -> WorkflowSpec:
+    pairs = zip(workflow.nodes, names, strict=True)
+    return WorkflowSpec(workflow.name, [replace(node, job=replace(node.job, name=name)) for node, name in pairs])
+
+
 def _recurs(file: dict[str, Resource], name: str) -> bool:
-    return bool(file[name].every) or any(_recurs(file, upstream) for upstream in file[name].depends_on)
+    return has_schedule(file[name]) or any(_recurs(file, upstream) for upstream in file[name].depends_on)
 
 
 def _remove(file: dict[str, Resource], name: str) -> None:
@@ -153,11 +186,14 @@ def describe(resource: Resource | Node) -> str:
     if resource.depends_on:
         parts = [f"{resource.rule.lower()} of {','.join(map(str, resource.depends_on))}"]
     else:
-        parts = [f"every minute, catch-up {spec.catch_up.lower()}" if spec.every else f"in {spec.delay.seconds} s"]
+        parts = [
+            f"every minute, catch-up {spec.catch_up.lower()}" if has_schedule(spec) else f"in {spec.delay.seconds} s"
+        ]
     is_default = spec.overlap == "UNSPECIFIED" or (resource.depends_on and spec.overlap == "ALLOW")
     optional = {
         f"overlap {spec.overlap.lower()}": not is_default,
-        "deadline 30 s": spec.start_deadline,
+        f"deadline {spec.start_deadline}": spec.start_deadline,
+        f"named {spec.name}": spec.name not in (None, resource.name),
         f"max_runs {spec.max_runs}": spec.max_runs,
         "kept 1 s": spec.retention,
     }

@@ -31,6 +31,9 @@ _CHANCES = {
     "overlapping downstreams": 0.3,
     "two namespaces": 0.4,
     "releases": 0.5,
+    "named steps": 0.5,
+    "backfills": 0.5,
+    "calendars": 0.3,
 }
 _MEMORY = Path("/dev/shm")
 

@@ -8,8 +8,10 @@ from typing import Any
 from raftsched.client import Event, EventBatch, Execution, Job, RaftschedError, SyncClient
 from raftsched.state.queries.feed import FeedFilter, read_batch
 from tests.reference.deployments import Deployments, Resource
+from tests.reference.jobs import MINUTE_MS
 from tests.reference.jobs import Job as ModelJob
 from tests.reference.node import Wire
+from tests.reference.specs import calendar_of
 
 NAMESPACES = ("default", "staging")
 
@@ -75,6 +77,10 @@ class World:
         self.advised: set[object] = set()
         self._index = 0
         self.before = self.seen = Seen({}, {}, [])
+        for namespace in NAMESPACES if "calendars" in features else ():
+            self.model.put_calendar(namespace, {self.node.now_ms + minute * MINUTE_MS for minute in (-2, 3)})
+            self.clients[namespace].put_calendar(calendar_of(self.model.closed[namespace]))
+            self.newest_record = next(self.client.audit(page_size=1)).id
 
     def move_clock(self, now_ms: int) -> None:
         self.node.now_ms = self.model.now_ms = now_ms
