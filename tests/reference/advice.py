@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
-from tests.reference.jobs import Execution, Job
+from tests.reference.jobs import MINUTE_MS, Execution, Job
 from tests.reference.world import Step, World
 
 # A backlog has many identical jobs, so a sample is enough.
@@ -22,9 +22,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "UPSTREAM_FAILED": lambda _, job: _may_lack_upstream(job),
     "OVERLAP": lambda _, job: bool(job.skipped) or job.has_backlog,
     "CATCHING_UP": lambda _, job: job.is_backfilling,
-    "CALENDAR_EXCLUDED": lambda world, job: (
-        bool(job.spec.calendars) and min(world.model.closed[job.spec.namespace]) <= world.model.now_ms
-    ),
+    "CALENDAR_EXCLUDED": lambda world, job: job.next_ms - MINUTE_MS in world.model.closed[job.spec.namespace],
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.skipped) or any(one.deadline_ms for one in job.executions),
     "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),

@@ -489,7 +489,8 @@ class Model:
         ):
             return True
         is_known = time_ms in job.outcomes and not job.has_finished_tick(time_ms)
-        return not (is_known or downstream.is_backfilled(time_ms)) and all(
+        may_be_backfilled = downstream.is_backfilled(time_ms) and not job.is_exhausted
+        return not (is_known or may_be_backfilled) and all(
             self._will_not_run(one, time_ms, job) for one in job.upstreams if one.recurs
         )
 

@@ -10,7 +10,7 @@ from itertools import takewhile
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
 from tests.reference import advice
-from tests.reference.jobs import ONCE, Execution, Job, ms
+from tests.reference.jobs import MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
 from tests.reference.specs import SECRET
 from tests.reference.world import RuleBroken, Step, World, attempt
 
@@ -152,6 +152,61 @@ def occurrences_count_once(world: World, _step: Step) -> Iterator[str]:
     world.model.counts = counted
 
 
+def occurrences_are_listed(world: World, step: Step) -> Iterator[str]:
+    """Compares the list of one changed job's occurrences with the model: those that ran, wait or were skipped."""
+    for job in _one_with_history(world, step):
+        found = [*world.client.occurrences(job.id)]
+        ranges = [one for one in found if one.skipped and one.skipped != "CALENDAR"]
+        ran = {ms(one.scheduled_for): one.execution.id for one in found if one.execution}
+        # An execution that has missed its start deadline may be listed as a skip.
+        expected = {one.time_ms: one.id for one in job.executions if one.time_ms in ran or not _may_have_expired(one)}
+        skipped = {
+            at for at in job.skipped for one in ranges if one.scheduled_for <= moment(at) <= one.last_scheduled_for
+        }
+        pairs = {
+            "executions": (ran, expected),
+            "queued ticks": (
+                {ms(one.scheduled_for) for one in found if one.queued},
+                {one.time_ms for one in job.queued},
+            ),
+            "skips": (skipped - ran.keys(), job.skipped - ran.keys()),
+        }
+        yield from (f"{job} lists the {name} {is_}, not {must}" for name, (is_, must) in pairs.items() if is_ != must)
+
+
+def past_ticks_are_explained(world: World, step: Step) -> Iterator[str]:
+    """Asks `why` about one of the last minutes of a changed job."""
+    for job in _one_with_history(world, step):
+        tick_ms = (world.node.now_ms // MINUTE_MS - step.rng.randrange(4)) * MINUTE_MS
+        response = world.client.explain(job.id, when=moment(tick_ms))
+        found = [response, *response.also]
+        reasons, named = {one.reason for one in found}, {one.execution_id for one in found}
+        ran = [one for one in job.executions if 0 <= one.time_ms - tick_ms < MINUTE_MS]
+        is_closed = tick_ms in world.model.closed[job.spec.namespace]
+        is_pending = job.is_backfilling and tick_ms in job.backfill.ticks_ms
+        errors = {
+            "omits its execution": not all(map(_may_have_expired, ran)) and named.isdisjoint(one.id for one in ran),
+            "omits its skip": tick_ms in job.skipped and "NO_RECORD" in reasons,
+            "omits its backfill": is_pending and not any("backfill" in one.summary.lower() for one in found),
+            "blames the calendar": "CALENDAR_EXCLUDED" in reasons and not is_closed,
+        }
+        for error in filter(errors.get, errors):
+            yield f"`why {job.id}` for {moment(tick_ms):%T} {error}: {[one.summary for one in found]}"
+
+
+def _one_with_history(world: World, step: Step) -> list[Job]:
+    """Draws at most one of the scheduled jobs that the step has changed, and whose history retention leaves whole."""
+    touched = {event.job_id for event in world.seen.events} | {job.id for job in step.targets}
+    jobs = [
+        job for job in world.model.present() if job.id in touched and has_schedule(job.spec) and not job.spec.retention
+    ]
+    return step.rng.sample(jobs, min(len(jobs), 1))
+
+
+def _may_have_expired(one: Execution) -> bool:
+    return one.state == "CANCELLED" and one.deadline_ms is not None
+
+
 def run_states_match_their_steps(world: World, step: Step) -> Iterator[str]:
     model = world.model
     touched = {model.jobs[one.job_id].workflow for one in world.seen.events if one.job_id in model.jobs}
@@ -222,9 +277,11 @@ THEN: dict[Check, int] = {
     names_resolve_to_current_jobs: 3,
     records_are_true: 4,
     occurrences_count_once: 4,
+    occurrences_are_listed: 4,
     run_states_match_their_steps: 5,
     feed_shows_state_changes: 6,
     names_reach_history: 7,
     backlog_counts: 8,
     advice.why_is_true_and_useful: 10,
+    past_ticks_are_explained: 10,
 }
