@@ -55,13 +55,15 @@ def _sizes(company: Company, directory: Path) -> Month:
     core.machine.commit()
     gc.collect()
     with core.store.read() as view:
+        tables = {name: view.txn.stat(getattr(view.tables, name)) for name in TABLE_NAMES}
         return {
             "store_bytes": view.used_bytes,
             "memory_bytes": private_bytes(os.getpid()),
             "files_bytes": sum(512 * file.stat().st_blocks for file in directory.rglob("*.mdb")),
             "python_blocks": sys.getallocatedblocks(),
             "applied_index": core.machine.applied_index,
-            "rows": {name: count for name in TABLE_NAMES if (count := view.entries(getattr(view.tables, name)))},
+            "rows": {name: one["entries"] for name, one in tables.items()},
+            "pages": {name: one["leaf_pages"] + one["overflow_pages"] for name, one in tables.items()},
         }
 
 
