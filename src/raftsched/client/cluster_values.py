@@ -233,8 +233,8 @@ class ClusterStatus:
     # One sentence for each risk on this node that is not an alarm, such as listening without TLS. The gaps in
     # `protection` that are warnings follow.
     warnings: tuple[str, ...] = ()
-    # The members that must still contact this node before it counts towards the quorum. Only a node that has started on
-    # an empty disk waits in this way.
+    # The members that must still contact this node before it counts towards the quorum, or is elected. A node waits in
+    # this way only if it, or a node whose vote it needs, has started on an empty disk.
     waits_for: tuple[int, ...] = ()
     # None if the node runs a release before 0.4.0, or enforces roles and the caller is not an admin of all namespaces.
     protection: Protection | None = None

@@ -124,5 +124,7 @@ class ClusterView:
     verification: VerificationView | None = None
     # One sentence for each risk on this node that is not serious enough for an alarm.
     warnings: tuple[str, ...] = ()
-    # If this node started with an empty disk: the members that must respond before it may count towards a quorum.
+    # The members that must respond because this node, or a node whose vote it needs, started with an empty disk.
     waits_for: tuple[int, ...] = ()
+    # False while this node has yet to fetch a state that it lost or never had; see `Replica.has_cluster_state`.
+    has_cluster_state: bool = True

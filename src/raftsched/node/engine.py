@@ -491,13 +491,21 @@ class Engine:
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
             warnings=self._warnings(),
-            waits_for=tuple(sorted(replica.waits_for)),
+            waits_for=tuple(sorted(replica.waits_for | replica.election_waits_for)),
+            has_cluster_state=replica.has_cluster_state,
         )
 
     def _warnings(self) -> tuple[str, ...]:
         is_open = self.machine.access.mode != ACCESS_MODE_ENFORCE
         replica, verification = self.replica, self._verifications.view()
-        own = warnings_of(self._config, verification, replica.waits_for, is_open=is_open, members=replica.membership)
+        own = warnings_of(
+            self._config,
+            verification,
+            replica.waits_for,
+            replica.election_waits_for,
+            is_open=is_open,
+            members=replica.membership,
+        )
         return own + self.credential_status().warnings
 
     @property

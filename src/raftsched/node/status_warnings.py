@@ -17,6 +17,7 @@ def warnings_of(
     config: NodeConfig,
     verification: VerificationView | None = None,
     waits_for: Collection[int] = (),
+    election_waits_for: Collection[int] = (),
     *,
     is_open: bool | None = None,
     members: Membership | None = None,
@@ -24,8 +25,8 @@ def warnings_of(
     """Returns one sentence for each risk.
 
     `verification` is the node's latest check of its data for corruption. `waits_for` holds the members that must
-    respond before the node can recover from an empty disk. `is_open` is False if the cluster enforces roles, and
-    None while its access mode is not known yet.
+    respond before the node can recover from an empty disk, and `election_waits_for` those that must respond before it
+    can be elected. `is_open` is False if the cluster enforces roles, and None while its access mode is not known yet.
     """
     found = []
     is_reachable = not is_loopback(split_address(config.listen)[0])
@@ -57,10 +58,14 @@ def warnings_of(
     if verification and verification.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and verification.problem:
         found.append(f"node {config.node_id} could not finish its last verification: {verification.problem}")
     if waits_for:
-        missing_nodes = " and ".join(f"node {number}" for number in sorted(waits_for))
         found.append(
             f"node {config.node_id} has a new or restored disk, and counts towards no quorum while it waits for"
-            f" {missing_nodes}: see docs/operating/everyday.md"
+            f" {_names(waits_for)}: see docs/operating/everyday.md"
+        )
+    if election_waits_for:
+        found.append(
+            f"the election of node {config.node_id} waits for {_names(election_waits_for)}, because a voter has a new"
+            " disk, so that every member must agree, even a learner: see docs/operating/everyday.md"
         )
     if members and members.voters - {config.node_id} and len(config.peers) == 1 and config.new_cluster is not False:
         found.append(
@@ -68,3 +73,7 @@ def warnings_of(
             " losing its directory: see docs/operating/membership.md"
         )
     return tuple(found)
+
+
+def _names(nodes: Collection[int]) -> str:
+    return " and ".join(f"node {number}" for number in sorted(nodes))

@@ -60,8 +60,12 @@ class Upgrade:
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
-        set_level = command_pb2.SetLevel(level=next_level, release=levels.RELEASE_OF_LEVEL[next_level])
-        if not self._replica.append_level(command_pb2.Command(set_level=set_level).SerializeToString()):
+        steps = [next_level]
+        # Level 3 migrates paused workflows by a guess, which level 4 corrects (state/commands/pause_migration.py). The
+        # migration runs at the end of an entry, so a cluster that can reach both levels does so in one entry.
+        if next_level == levels.LEVEL_3 and all(one and one.highest >= levels.LEVEL_4 for one in releases.values()):
+            steps.append(levels.LEVEL_4)
+        if not self._replica.append_level([_set_level(level) for level in steps]):
             return None
         self._proposed = (self._replica.term, next_level)
         return 0.0
@@ -112,3 +116,8 @@ class Upgrade:
         if release.highest <= self._level:
             return f"node {member} runs raftsched {release.name}"
         return f"node {member} has [upgrade] hold = true" if release.pins_level else ""
+
+
+def _set_level(level: int) -> bytes:
+    set_level = command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level])
+    return command_pb2.Command(set_level=set_level).SerializeToString()

@@ -45,6 +45,9 @@ class Elections:
         self._votes: dict[int, bool] = {}
         # The voters whose votes have been passed to the library in the latest election.
         self._counted: set[int] = set()
+        # The members that did not grant the previous pre-vote, if it had a majority but had to be unanimous. It has no
+        # meaning while `_pre_votes` is empty.
+        self._missing: frozenset[int] = frozenset()
         # Whether this process has warned that an election waits for every member. It warns only once.
         self._has_logged_missing_members = False
         # The engine sets these two through `Replica`. `may_lead` is false while this machine's clock is not trusted.
@@ -95,6 +98,11 @@ class Elections:
 
     # --- the candidate ------------------------------------------------------------------------------------------------
 
+    @property
+    def waits_for(self) -> frozenset[int]:
+        """The disconnected members that keep this node from a unanimous election. Only the status reads it."""
+        return self._missing - self._wire.connected if self._pre_votes else frozenset()
+
     def on_timeout(self) -> None:
         """Handles an election timeout: starts a pre-vote if this node may become the leader."""
         self._consensus.restart_election_timer()
@@ -121,24 +129,27 @@ class Elections:
 
         This keeps a partitioned node from raising its term.
         """
+        missing = self._roster.electors(self._log).difference(self._pre_votes)
+        self._missing = missing if self._needs_every_member() else frozenset()
         self._pre_votes = {}
         self._broadcast(self._request(self._consensus.term + 1, pre_vote=True))
         self._count_pre_vote(self._config.node_id, self._log.joined)
 
     def _count_pre_vote(self, node: int, has_joined: bool) -> None:
         self._pre_votes[node] = has_joined
-        membership = self._roster.membership
-        if len(self._trusted(self._pre_votes)) >= membership.quorum:
+        if len(self._trusted(self._pre_votes)) >= self._roster.membership.quorum:
             self._campaign()
-        elif (
-            len(self._pre_votes.keys() & membership.voters) >= membership.quorum
-            and not self._has_logged_missing_members
-        ):
+        elif self._needs_every_member() and not self._has_logged_missing_members:
             self._has_logged_missing_members = True
             logger.warning(
                 "waiting for every member: some that are here have never joined the cluster, or lost their log",
                 extra={"not_joined": sorted(node for node, joined in self._pre_votes.items() if not joined)},
             )
+
+    def _needs_every_member(self) -> bool:
+        """Whether the pre-vote has a majority only with nodes that have not joined, and is not unanimous yet."""
+        membership, votes = self._roster.membership, self._pre_votes
+        return len(self._trusted(votes)) < membership.quorum <= len(votes.keys() & membership.voters)
 
     def _campaign(self, *, transfer: bool = False) -> None:
         # The library produces no request for a sole voter, so one is built here. If that voter has lost its disk, its

@@ -128,16 +128,16 @@ class Replica:
             )
         self._queue.put(command, max(1, ops), self._clock.monotonic())
 
-    def append_level(self, command: bytes) -> bool:
-        """Appends a serialized SetLevel command, which switches the cluster to a newer release's behaviour.
+    def append_level(self, commands: list[bytes]) -> bool:
+        """Appends one entry of serialized SetLevel commands, which switch the cluster to a newer release's behaviour.
 
         Returns False, and appends nothing, unless this node leads with a committed membership. The caller has checked
-        that every member can run the new level. The command is never queued or forwarded, because a node with an older
+        that every member can run the new level. The entry is never queued or forwarded, because a node with an older
         release could be added meanwhile.
         """
         if not self.is_leader or not self._changes.is_stable:
             return False
-        self._append(LEVEL, command_pb2.Entry(commands=[command]))
+        self._append(LEVEL, command_pb2.Entry(commands=commands))
         return True
 
     def append_rewind(self) -> None:
@@ -266,6 +266,20 @@ class Replica:
     def waits_for(self) -> frozenset[int]:
         """The members that must report their term before this node, with its empty disk, can count towards a quorum."""
         return self._recovery.waits_for
+
+    @property
+    def election_waits_for(self) -> frozenset[int]:
+        """The absent members without which this node cannot be elected, because a voter has an empty disk."""
+        return self._elections.waits_for
+
+    @property
+    def has_cluster_state(self) -> bool:
+        """Whether the state, once it has reached `commit_index`, is one at which this node was current.
+
+        That is so if the node has joined, or if its log continues a whole state, such as a leader's snapshot. It is not
+        so while an empty disk is filled entry by entry, or while a state that `repair` removed awaits its snapshot.
+        """
+        return (self._log.joined or self._log.base_index > 0) and not self._snapshots.is_needed
 
     @property
     def first_log_index(self) -> int:

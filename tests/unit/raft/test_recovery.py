@@ -245,3 +245,24 @@ def test_a_cluster_of_one_or_two_nodes_resumes_after_a_new_disk(tmp_path: Path, 
         node = replace_disk(cluster, 1)
         wait_for_agreement(cluster)
         assert (node.live.has_joined, node.machine.count) == (True, nodes - 1)
+
+
+def test_an_election_names_the_absent_learner_and_succeeds_once_it_starts(tmp_path: Path) -> None:
+    with closing(GrowingCluster(tmp_path, nodes=2, seed=1)) as cluster:
+        leader = wait_for_agreement(cluster)
+        cluster.until_done(cluster.add(3, at=leader))
+        survivor = cluster.nodes[3 - leader.number].live
+        replace_disk(cluster, leader.number)
+        assert cluster.run_until(lambda: survivor.election_waits_for == {3}, 10)
+        assert not cluster.run_until(lambda: survivor.election_waits_for != {3} or survivor.is_leader, 5)
+        cluster.join(3)
+        assert cluster.run_until(lambda: cluster.voters() == {1, 2, 3}, 20)
+        assert not survivor.election_waits_for
+
+
+def test_a_part_of_the_log_is_not_the_clusters_state(emptied: Solo) -> None:
+    emptied.report_terms(2, 3)
+    emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=2)
+    assert not emptied.replica.has_cluster_state
+    emptied.append(prev=1, prev_term=1, entries=[(1, A)], commit=2)
+    assert emptied.replica.has_cluster_state

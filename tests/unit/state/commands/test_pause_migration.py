@@ -30,3 +30,20 @@ async def test_a_replay_starts_no_step(tmp_path: Path, monkeypatch: pytest.Monke
         assert [handler for handler, _ in run_all(api)] == ["a", "a", "open"]
         await sdk.resume_workflow(1)
         assert [handler for handler, _ in run_all(api)] == ["paused"]
+
+
+async def test_a_rise_to_level_4_pauses_only_workflows_that_were_paused_as_a_whole(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
+        for name in ("paused", "open", "resumed"):
+            later = Node("c", JobSpec("c", delay=MINUTE))
+            await sdk.create_workflow([Node("a", JobSpec("a")), Node("b", JobSpec(name), depends_on=["a"]), later])
+        api.core.fail(lease(api))
+        await sdk.pause_workflow(1)
+        await sdk.pause_workflow(7)
+        await sdk.resume_workflow(7)
+        for step in (6, 9):
+            await sdk.pause(step)
+        rises = [command_pb2.Command(set_level={"level": level}).SerializeToString() for level in (3, 4)]
+        api.core.apply_entry(command_pb2.Entry(commands=rises))
+        await api.core.apply_nothing()
+        assert [(await sdk.get(step)).state for step in (2, 5, 8)] == ["PAUSED", "UPSTREAM_FAILED", "UPSTREAM_FAILED"]
