@@ -91,7 +91,7 @@ async def test_access_control_from_enabling_it_to_recovering_a_lost_admin_token(
             await late.who_am_i(linearizable=True)
 
     restored, owner = Path(mkdtemp(dir=tmp_path)), Identity(node_id=1, cluster_id="new")
-    assert restore(tmp_path / "last.backup", restored, owner).access_mode == access_pb2.ACCESS_MODE_ENFORCE
+    assert restore(tmp_path / "last.backup", restored, owner).contents.access_mode == access_pb2.ACCESS_MODE_ENFORCE
     with closing(Machine(Store(restored / "state"), node_id=1)) as machine:
         assert (machine.access.mode, "late" in machine.access.by_name) == (access_pb2.ACCESS_MODE_ENFORCE, True)
 

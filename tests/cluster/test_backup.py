@@ -1,6 +1,7 @@
 """A backup of a cluster under load is restored as a new cluster, which resumes from the point of the backup."""
 
 import json
+import shutil
 from pathlib import Path
 
 from raftsched.v1 import execution_pb2, job_pb2
@@ -80,10 +81,22 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
     command("cluster", "backup", "--timeout", "1s", file, nodes=nodes, exit_code=5)
     made = command("cluster", "backup", "--without-quorum", "--json", file, nodes=nodes).document
     assert (made["node"], made["jobs"]) == (survivor, len(jobs))
+    assert (made["stored_jobs"], made["access_mode"]) == (len(jobs), "OPEN")
 
     new = restored(file, tmp_path / "new")
+    # One restored node suffices.
+    for number in (1, 3):
+        shutil.rmtree(new.data_dir(number))
     try:
-        new.start()
+        new.nodes[1].start()
+        until(lambda: new.status(1), "the empty node responds")
+        refused = command(
+            "cluster", "backup", "--without-quorum", tmp_path / "no", nodes=[new.addresses[1]], exit_code=5
+        )
+        assert "has lost its state" in " ".join(refused.output.split())
+        for number in (2, 3):
+            new.nodes[number].start()
+        new.wait_serving()
         assert {job.id for job in new.api.list_jobs()} == set(jobs)
     finally:
         new.close()

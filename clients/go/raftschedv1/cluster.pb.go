@@ -675,8 +675,8 @@ type GetStatusResponse struct {
 	// The time to which the replicated clock was last set back, and by how much. Unset if it never was.
 	ClockSetBackTime *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=clock_set_back_time,json=clockSetBackTime,proto3" json:"clock_set_back_time,omitempty"`
 	ClockSetBackBy   *durationpb.Duration   `protobuf:"bytes,32,opt,name=clock_set_back_by,json=clockSetBackBy,proto3" json:"clock_set_back_by,omitempty"`
-	// The members that must contact this node before it may count towards a quorum. Only a node that has started with a
-	// new disk waits in this way. Since 0.3.0.
+	// The members that must contact this node before it may count towards a quorum, or be elected. A node waits in this
+	// way only if it, or a node whose vote it needs, has started with a new disk. Since 0.3.0.
 	WaitsFor []uint32 `protobuf:"varint,33,rep,packed,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	// Unset if roles are enforced and the caller is not an admin of all namespaces. Since 0.4.0.
 	Protection    *Protection `protobuf:"bytes,34,opt,name=protection,proto3" json:"protection,omitempty"`
@@ -2172,7 +2172,7 @@ type BackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Backs up the changes that this node knows to be committed, without contacting a quorum. Use it when the majority is
 	// lost permanently. Otherwise a backup contains every change confirmed before the call, or the call fails with
-	// NO_QUORUM.
+	// NO_QUORUM. A node that has lost its state, and has not fetched it again, fails with NODE_NOT_READY.
 	WithoutQuorum bool `protobuf:"varint,1,opt,name=without_quorum,json=withoutQuorum,proto3" json:"without_quorum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2216,8 +2216,10 @@ func (x *BackupRequest) GetWithoutQuorum() bool {
 }
 
 type BackupResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	// Set in the first message only. Since 0.4.0.
+	Contents      *BackupContents `protobuf:"bytes,2,opt,name=contents,proto3" json:"contents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2259,6 +2261,75 @@ func (x *BackupResponse) GetData() []byte {
 	return nil
 }
 
+func (x *BackupResponse) GetContents() *BackupContents {
+	if x != nil {
+		return x.Contents
+	}
+	return nil
+}
+
+// What a cluster has after it is restored from the backup.
+type BackupContents struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The numbers of stored jobs and executions, including finished ones.
+	Jobs          uint64     `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Executions    uint64     `protobuf:"varint,2,opt,name=executions,proto3" json:"executions,omitempty"`
+	AccessMode    AccessMode `protobuf:"varint,3,opt,name=access_mode,json=accessMode,proto3,enum=raftsched.v1.AccessMode" json:"access_mode,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupContents) Reset() {
+	*x = BackupContents{}
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupContents) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupContents) ProtoMessage() {}
+
+func (x *BackupContents) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupContents.ProtoReflect.Descriptor instead.
+func (*BackupContents) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *BackupContents) GetJobs() uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return 0
+}
+
+func (x *BackupContents) GetExecutions() uint64 {
+	if x != nil {
+		return x.Executions
+	}
+	return 0
+}
+
+func (x *BackupContents) GetAccessMode() AccessMode {
+	if x != nil {
+		return x.AccessMode
+	}
+	return AccessMode_ACCESS_MODE_UNSPECIFIED
+}
+
 type AddNodeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new node's id. It must not belong to a member, or to a removed node that may still be running.
@@ -2274,7 +2345,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2357,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[20]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2370,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AddNodeRequest) GetId() uint32 {
@@ -2332,7 +2403,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2415,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[21]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2428,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AddNodeResponse) GetNodes() []*Node {
@@ -2378,7 +2449,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2461,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[22]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2474,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveNodeRequest) GetId() uint32 {
@@ -2429,7 +2500,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2441,7 +2512,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[23]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2454,7 +2525,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoveNodeResponse) GetNodes() []*Node {
@@ -2476,7 +2547,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2559,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[24]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2572,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TransferLeadershipRequest) GetTo() uint32 {
@@ -2527,7 +2598,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2610,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_cluster_proto_msgTypes[25]
+	mi := &file_raftsched_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2623,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() uint32 {
@@ -2718,9 +2789,17 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x05other\x18\n" +
 	" \x03(\rR\x05other\"6\n" +
 	"\rBackupRequest\x12%\n" +
-	"\x0ewithout_quorum\x18\x01 \x01(\bR\rwithoutQuorum\"$\n" +
+	"\x0ewithout_quorum\x18\x01 \x01(\bR\rwithoutQuorum\"^\n" +
 	"\x0eBackupResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"m\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x128\n" +
+	"\bcontents\x18\x02 \x01(\v2\x1c.raftsched.v1.BackupContentsR\bcontents\"\x7f\n" +
+	"\x0eBackupContents\x12\x12\n" +
+	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x1e\n" +
+	"\n" +
+	"executions\x18\x02 \x01(\x04R\n" +
+	"executions\x129\n" +
+	"\vaccess_mode\x18\x03 \x01(\x0e2\x18.raftsched.v1.AccessModeR\n" +
+	"accessMode\"m\n" +
 	"\x0eAddNodeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\"\n" +
@@ -2832,7 +2911,7 @@ func file_raftsched_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_raftsched_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_raftsched_v1_cluster_proto_goTypes = []any{
 	(ProtectionState)(0),               // 0: raftsched.v1.ProtectionState
 	(PortCallers)(0),                   // 1: raftsched.v1.PortCallers
@@ -2863,33 +2942,34 @@ var file_raftsched_v1_cluster_proto_goTypes = []any{
 	(*GetVerificationResponse)(nil),    // 26: raftsched.v1.GetVerificationResponse
 	(*BackupRequest)(nil),              // 27: raftsched.v1.BackupRequest
 	(*BackupResponse)(nil),             // 28: raftsched.v1.BackupResponse
-	(*AddNodeRequest)(nil),             // 29: raftsched.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),            // 30: raftsched.v1.AddNodeResponse
-	(*RemoveNodeRequest)(nil),          // 31: raftsched.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 32: raftsched.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 33: raftsched.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 34: raftsched.v1.TransferLeadershipResponse
-	(*ReadOptions)(nil),                // 35: raftsched.v1.ReadOptions
-	(*timestamppb.Timestamp)(nil),      // 36: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),        // 37: google.protobuf.Duration
-	(AccessMode)(0),                    // 38: raftsched.v1.AccessMode
+	(*BackupContents)(nil),             // 29: raftsched.v1.BackupContents
+	(*AddNodeRequest)(nil),             // 30: raftsched.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),            // 31: raftsched.v1.AddNodeResponse
+	(*RemoveNodeRequest)(nil),          // 32: raftsched.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 33: raftsched.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 34: raftsched.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 35: raftsched.v1.TransferLeadershipResponse
+	(*ReadOptions)(nil),                // 36: raftsched.v1.ReadOptions
+	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
+	(AccessMode)(0),                    // 39: raftsched.v1.AccessMode
 }
 var file_raftsched_v1_cluster_proto_depIdxs = []int32{
-	35, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
-	36, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
+	36, // 0: raftsched.v1.GetStatusRequest.read:type_name -> raftsched.v1.ReadOptions
+	37, // 1: raftsched.v1.GetStatusResponse.replicated_clock:type_name -> google.protobuf.Timestamp
 	20, // 2: raftsched.v1.GetStatusResponse.nodes:type_name -> raftsched.v1.Node
 	21, // 3: raftsched.v1.GetStatusResponse.queues:type_name -> raftsched.v1.Queue
 	22, // 4: raftsched.v1.GetStatusResponse.workers:type_name -> raftsched.v1.Worker
-	36, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
+	37, // 5: raftsched.v1.GetStatusResponse.oldest_due_time:type_name -> google.protobuf.Timestamp
 	6,  // 6: raftsched.v1.GetStatusResponse.health:type_name -> raftsched.v1.NodeHealth
 	18, // 7: raftsched.v1.GetStatusResponse.alarms:type_name -> raftsched.v1.Alarm
 	19, // 8: raftsched.v1.GetStatusResponse.kept:type_name -> raftsched.v1.Kept
-	37, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
-	36, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
-	37, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
+	38, // 9: raftsched.v1.GetStatusResponse.clock_ahead:type_name -> google.protobuf.Duration
+	37, // 10: raftsched.v1.GetStatusResponse.clock_set_back_time:type_name -> google.protobuf.Timestamp
+	38, // 11: raftsched.v1.GetStatusResponse.clock_set_back_by:type_name -> google.protobuf.Duration
 	11, // 12: raftsched.v1.GetStatusResponse.protection:type_name -> raftsched.v1.Protection
 	0,  // 13: raftsched.v1.Protection.state:type_name -> raftsched.v1.ProtectionState
-	38, // 14: raftsched.v1.Protection.access_mode:type_name -> raftsched.v1.AccessMode
+	39, // 14: raftsched.v1.Protection.access_mode:type_name -> raftsched.v1.AccessMode
 	12, // 15: raftsched.v1.Protection.nodes:type_name -> raftsched.v1.NodePorts
 	14, // 16: raftsched.v1.Protection.gaps:type_name -> raftsched.v1.ProtectionGap
 	13, // 17: raftsched.v1.NodePorts.client:type_name -> raftsched.v1.Port
@@ -2897,38 +2977,40 @@ var file_raftsched_v1_cluster_proto_depIdxs = []int32{
 	13, // 19: raftsched.v1.NodePorts.http:type_name -> raftsched.v1.Port
 	1,  // 20: raftsched.v1.Port.callers:type_name -> raftsched.v1.PortCallers
 	2,  // 21: raftsched.v1.ProtectionGap.kind:type_name -> raftsched.v1.ProtectionGapKind
-	35, // 22: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
+	36, // 22: raftsched.v1.GetHealthRequest.read:type_name -> raftsched.v1.ReadOptions
 	3,  // 23: raftsched.v1.GetHealthResponse.verdict:type_name -> raftsched.v1.Verdict
 	17, // 24: raftsched.v1.GetHealthResponse.problems:type_name -> raftsched.v1.HealthProblem
 	4,  // 25: raftsched.v1.HealthProblem.kind:type_name -> raftsched.v1.HealthProblemKind
-	36, // 26: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
+	37, // 26: raftsched.v1.HealthProblem.since_time:type_name -> google.protobuf.Timestamp
 	5,  // 27: raftsched.v1.Alarm.kind:type_name -> raftsched.v1.AlarmKind
 	7,  // 28: raftsched.v1.Node.role:type_name -> raftsched.v1.NodeRole
-	36, // 29: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
+	37, // 29: raftsched.v1.Worker.expire_time:type_name -> google.protobuf.Timestamp
 	8,  // 30: raftsched.v1.GetVerificationResponse.state:type_name -> raftsched.v1.VerificationState
-	20, // 31: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
-	20, // 32: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
-	9,  // 33: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
-	15, // 34: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
-	23, // 35: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
-	25, // 36: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
-	27, // 37: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
-	29, // 38: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
-	31, // 39: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
-	33, // 40: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
-	10, // 41: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
-	16, // 42: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
-	24, // 43: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
-	26, // 44: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
-	28, // 45: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
-	30, // 46: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
-	32, // 47: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
-	34, // 48: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
-	41, // [41:49] is the sub-list for method output_type
-	33, // [33:41] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	29, // 31: raftsched.v1.BackupResponse.contents:type_name -> raftsched.v1.BackupContents
+	39, // 32: raftsched.v1.BackupContents.access_mode:type_name -> raftsched.v1.AccessMode
+	20, // 33: raftsched.v1.AddNodeResponse.nodes:type_name -> raftsched.v1.Node
+	20, // 34: raftsched.v1.RemoveNodeResponse.nodes:type_name -> raftsched.v1.Node
+	9,  // 35: raftsched.v1.ClusterService.GetStatus:input_type -> raftsched.v1.GetStatusRequest
+	15, // 36: raftsched.v1.ClusterService.GetHealth:input_type -> raftsched.v1.GetHealthRequest
+	23, // 37: raftsched.v1.ClusterService.StartVerification:input_type -> raftsched.v1.StartVerificationRequest
+	25, // 38: raftsched.v1.ClusterService.GetVerification:input_type -> raftsched.v1.GetVerificationRequest
+	27, // 39: raftsched.v1.ClusterService.Backup:input_type -> raftsched.v1.BackupRequest
+	30, // 40: raftsched.v1.ClusterService.AddNode:input_type -> raftsched.v1.AddNodeRequest
+	32, // 41: raftsched.v1.ClusterService.RemoveNode:input_type -> raftsched.v1.RemoveNodeRequest
+	34, // 42: raftsched.v1.ClusterService.TransferLeadership:input_type -> raftsched.v1.TransferLeadershipRequest
+	10, // 43: raftsched.v1.ClusterService.GetStatus:output_type -> raftsched.v1.GetStatusResponse
+	16, // 44: raftsched.v1.ClusterService.GetHealth:output_type -> raftsched.v1.GetHealthResponse
+	24, // 45: raftsched.v1.ClusterService.StartVerification:output_type -> raftsched.v1.StartVerificationResponse
+	26, // 46: raftsched.v1.ClusterService.GetVerification:output_type -> raftsched.v1.GetVerificationResponse
+	28, // 47: raftsched.v1.ClusterService.Backup:output_type -> raftsched.v1.BackupResponse
+	31, // 48: raftsched.v1.ClusterService.AddNode:output_type -> raftsched.v1.AddNodeResponse
+	33, // 49: raftsched.v1.ClusterService.RemoveNode:output_type -> raftsched.v1.RemoveNodeResponse
+	35, // 50: raftsched.v1.ClusterService.TransferLeadership:output_type -> raftsched.v1.TransferLeadershipResponse
+	43, // [43:51] is the sub-list for method output_type
+	35, // [35:43] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_cluster_proto_init() }
@@ -2938,16 +3020,16 @@ func file_raftsched_v1_cluster_proto_init() {
 	}
 	file_raftsched_v1_access_proto_init()
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
-	file_raftsched_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
-	file_raftsched_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
+	file_raftsched_v1_cluster_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_cluster_proto_rawDesc), len(file_raftsched_v1_cluster_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

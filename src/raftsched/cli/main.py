@@ -121,6 +121,7 @@ main.add_section(
     ["access.token_commands:token"],
     ["access.auth_commands:auth"],
     ["node.repair_command:repair"],
+    ["node.shrink_command:shrink"],
     ["cluster.backup_commands:restore"],
 )
 

@@ -7,7 +7,8 @@ quorum until it has recovered (raft/recovery.py).
 
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -84,19 +85,27 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
 def _problem(read: Callable[[Path], None], directory: Path) -> str:
     if not (directory / "data.mdb").exists():
         return ""
-    lock = directory / "lock.mdb"
-    had_lock = lock.exists()
     try:
-        check_structure(directory / "data.mdb", max_bytes=None)
-        read(directory)
+        with checked_files(directory):
+            read(directory)
     except StoreCorrupt as error:
         return error.message
+    return ""
+
+
+@contextmanager
+def checked_files(directory: Path) -> Iterator[None]:
+    """Checks the structure of a stopped node's log or state, which the block may then open. Raises StoreCorrupt."""
+    lock = directory / "lock.mdb"
+    had_lock = lock.exists()
+    check_structure(directory / "data.mdb", max_bytes=None)
+    try:
+        yield
     finally:
         if not had_lock:
             # Reading the database may have created LMDB's lock file, which is absent after a restore, for example. If
             # this command runs as root, that file would keep the node's own user from opening the database.
             lock.unlink(missing_ok=True)
-    return ""
 
 
 def _read_note(data_dir: Path) -> str:
@@ -117,10 +126,16 @@ def _read_log(directory: Path) -> None:
 
 
 def _read_state(directory: Path) -> None:
+    with open_state(directory) as store, store.read() as view, store.readahead.scanning():
+        content_hash(view)
+
+
+@contextmanager
+def open_state(directory: Path) -> Iterator[Store]:
+    """Opens a store for the block, and converts LMDB's errors into StoreCorrupt or OSError."""
     store = Store(directory)
     try:
-        with store.read() as view:
-            content_hash(view)
+        yield store
     except lmdb.Error as error:
         raise unusable(directory, error) from error
     finally:

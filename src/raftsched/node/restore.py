@@ -16,21 +16,21 @@ import lmdb
 from raftsched.model.errors import StoreCorrupt
 from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity
+from raftsched.state.queries.cluster import backup_contents
 from raftsched.store.environment import Store, unusable
 from raftsched.store.files.backup_file import BackupHeader, read_backup
 from raftsched.store.files.durable import sync_directory
 from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
-from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
+from raftsched.v1.cluster_pb2 import BackupContents
 
 # The new cluster's log indexes must exceed all of the old cluster's: clients still pass the last index that they saw,
 # and fencing tokens derive from the index. The old cluster may be far beyond the backup, or may itself have been
 # restored from the same file. So the first index is derived from the time, at 4,096 entries per second, which is more
-# than any cluster writes. The time is rounded down to a period of _PERIOD_S, so that nodes that are restored together
-# usually get the same index. If they do not, the node with the highest index sends the others a snapshot.
-_PERIOD_S = 256
-_ENTRIES_PER_PERIOD = 1 << 20
+# than any cluster writes. The time is not rounded, since a restore may be repeated within seconds. So each node gets
+# another index, and the node with the highest one wins the first election and sends the others a snapshot.
+_ENTRIES_PER_S = 4_096
 # If the index derived from the time is not above the backup's, as with a wrong clock, the backup's index is raised by
 # this instead. That is more entries than the old cluster can be expected to have written since.
 _INDEX_LEAP = 1 << 32
@@ -40,10 +40,10 @@ Read = Callable[[Callable[[bytes], object]], BackupHeader]
 
 
 class Restored(NamedTuple):
-    """The backup's header, and the raftsched.v1.AccessMode with which the new cluster starts."""
+    """The backup's header, and what the new cluster starts with."""
 
     header: BackupHeader
-    access_mode: int
+    contents: BackupContents
 
 
 def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = None) -> Restored:
@@ -66,7 +66,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
             file.flush()
             os.fsync(file.fileno())
         try:
-            access_mode = _prepare_state(staged, header, backup)
+            contents = _prepare_state(staged, header, backup)
         except lmdb.Error as error:
             raise unusable(staged, error) from error
         sync_directory(staged)
@@ -81,12 +81,12 @@ def restore(backup: Path, data_dir: Path, owner: Identity, read: Read | None = N
                 (data_dir / "state").rename(staged)
             _clear(data_dir)
         raise
-    return Restored(header, access_mode)
+    return Restored(header, contents)
 
 
 def _new_index(old: int) -> int:
     """Returns the new cluster's first index, given the backup's index `old`."""
-    by_time = int(time.time()) // _PERIOD_S * _ENTRIES_PER_PERIOD
+    by_time = int(time.time() * _ENTRIES_PER_S)
     return by_time if by_time > old else old + _INDEX_LEAP
 
 
@@ -97,17 +97,17 @@ def _clear(data_dir: Path) -> None:
     shutil.rmtree(data_dir / RESTORING)
 
 
-def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> int:
+def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> BackupContents:
     """Verifies the staged state, removes the old cluster's membership and shard assignments, and raises the index.
 
-    Returns the state's access mode.
+    Returns what the state holds.
     """
     data = directory / "data.mdb"
     check_structure(data, max_bytes=None)
     store = Store(directory)
     try:
         with store.read() as view:
-            state, feed = view.state(), FeedHead.read(view)
+            state, feed, contents = view.state(), FeedHead.read(view), backup_contents(view)
         if (state.applied_index, state.applied_term, state.digest.hex()) != (header.index, header.term, header.digest):
             raise StoreCorrupt(f"{backup} is corrupt: its state does not match its header")
         for key in (meta_keys.META_MEMBERSHIP, meta_keys.META_SHARD_OWNERS):
@@ -119,7 +119,6 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> int:
             # events that the backup lacks, so the feed is made to start at the new index, which invalidates all old
             # positions.
             store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
-        access_mode = int.from_bytes(store.write.get(meta_keys.META_ACCESS_MODE, db=store.tables.meta) or b"")
         store.commit()
     finally:
         store.close()
@@ -127,4 +126,4 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> int:
     with data.open("rb") as file:
         # The store's commit does not sync LMDB's meta page, so the file is synced here.
         os.fsync(file.fileno())
-    return access_mode or ACCESS_MODE_OPEN
+    return contents

@@ -11,6 +11,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -118,7 +119,7 @@ class Verifications:
         self._detached.append(detached)
         throttle = _Throttle(check.cancelled, detached, self._cpu_fraction, self._store.path)
         self._background.submit(
-            partial(_scan, detached, self._store.path, self._log, throttle), partial(self._finished, check, detached)
+            partial(_scan, detached, self._store, self._log, throttle), partial(self._finished, check, detached)
         )
 
     def poll(self) -> None:
@@ -280,11 +281,13 @@ class _Throttle:
         self._directory = directory
         self._must_stay_free = shutil.disk_usage(directory).free // 2
 
-    def __call__(self) -> None:
+    def __call__(self, asleep: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
+        """Any sleep happens inside the context `asleep`."""
         if self._rest_per_work > 0:
             worked_s = time.monotonic() - self._since_s
             if worked_s >= STRETCH_S:
-                self._cancelled.wait(worked_s * self._rest_per_work)
+                with asleep():
+                    self._cancelled.wait(worked_s * self._rest_per_work)
                 self._since_s = time.monotonic()
         if self._cancelled.is_set() or self._detached.is_blocking_store:
             raise _CancelledError
@@ -292,12 +295,13 @@ class _Throttle:
             raise _CancelledError(f"half of the disk's free space was used up meanwhile, {free >> 20} MiB are left")
 
 
-def _scan(detached: DetachedView, state: Path, log: RaftLog, throttle: _Throttle) -> _ScanResult:
+def _scan(detached: DetachedView, store: Store, log: RaftLog, throttle: _Throttle) -> _ScanResult:
     """Hashes the state and checks the log, in the background. The state's view is closed before the log is read."""
     try:
-        digest, rows = content_hash(detached.view, throttle)
+        with store.readahead.scanning():
+            digest, rows = content_hash(detached.view, partial(throttle, store.readahead.resting))
     except CORRUPTION_ERRORS as error:
-        raise StoreCorrupt(f"{state / 'data.mdb'} is corrupt: {error}") from error
+        raise StoreCorrupt(f"{store.path / 'data.mdb'} is corrupt: {error}") from error
     finally:
         detached.close()
     return _ScanResult(digest, rows, log.check(throttle))

@@ -54,6 +54,9 @@ class Bootstrap:
             return ""
         if self._roster.has_seen_newer_membership:
             return "a member of an existing cluster has connected"
+        # `restore` leaves a state without a membership or log entries, and is itself the request for a new cluster.
+        if self._roster.history.index == 0 and self._log.last_index == self._log.base_index > 0:
+            return ""
         if config.new_cluster is not None:
             return "" if config.new_cluster else "new_cluster is false"
         if is_alone and self._clock.monotonic() < self._began_s + config.bootstrap_wait_ms / 1000:

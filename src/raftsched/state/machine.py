@@ -104,7 +104,8 @@ class Machine:
 
     def _load(self) -> None:
         try:
-            self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
+            with self._store.readahead.scanning():
+                self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
         state = self._context.state

@@ -26,6 +26,7 @@ from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
 from raftsched.store.files import disk_space
 from raftsched.store.files.durable import sync_directory
+from raftsched.store.files.readahead import Readahead
 from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.meta import meta_keys, meta_rows
@@ -291,9 +292,9 @@ class Store:
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
         check_structure(path / "data.mdb")
-        self._open()
         # An interrupted `install` leaves this file behind.
         (path / STAGED_NAME).unlink(missing_ok=True)
+        self._open()
 
     @property
     def write(self) -> lmdb.Transaction[bytes]:
@@ -386,7 +387,7 @@ class Store:
         `View.used_bytes` free: the store cannot reuse pages during a copy, so a copy that fills the disk would make the
         store's own writes fail.
         """
-        with self.read() as view:
+        with self.read() as view, self.readahead.scanning():
             needed, free = view.used_bytes * 5 // 4, shutil.disk_usage(path.parent).free
             if free < needed:
                 raise OSError(errno.ENOSPC, f"a copy of the state needs {needed >> 20} MiB, {free >> 20} are free")
@@ -457,6 +458,8 @@ class Store:
     def _open(self) -> None:
         self._has_leak = False
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
+        # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
+        self.readahead = Readahead(self.path / "data.mdb")
         try:
             # The format is checked before any other table is created, so that another release's data stays unchanged.
             meta = self._env.open_db(b"meta")
@@ -523,12 +526,13 @@ def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database
     check_level(path, level_of_format(int.from_bytes(found)), release)
 
 
-def level_of_copy(path: Path) -> int:
-    """Returns the level of the state in a file from `Store.copy_to`."""
+@contextmanager
+def read_copy(path: Path) -> Iterator[View]:
+    """Opens a view of a file from this release's `Store.copy_to`."""
     with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
-        meta = environment.open_db(b"meta", create=False)
+        tables = Tables(*(environment.open_db(name.encode(), create=False) for name in TABLE_NAMES))
         with environment.begin() as txn:
-            return level_of_format(int.from_bytes(txn.get(meta_keys.META_FORMAT, b"", db=meta)))
+            yield View(txn, tables)
 
 
 def _check_copy(path: Path, map_size: int) -> None:

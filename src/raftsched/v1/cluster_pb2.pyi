@@ -442,10 +442,22 @@ class BackupRequest(_message.Message):
     def __init__(self, without_quorum: bool = ...) -> None: ...
 
 class BackupResponse(_message.Message):
-    __slots__ = ("data",)
+    __slots__ = ("data", "contents")
     DATA_FIELD_NUMBER: _ClassVar[int]
+    CONTENTS_FIELD_NUMBER: _ClassVar[int]
     data: bytes
-    def __init__(self, data: _Optional[bytes] = ...) -> None: ...
+    contents: BackupContents
+    def __init__(self, data: _Optional[bytes] = ..., contents: _Optional[_Union[BackupContents, _Mapping]] = ...) -> None: ...
+
+class BackupContents(_message.Message):
+    __slots__ = ("jobs", "executions", "access_mode")
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
+    ACCESS_MODE_FIELD_NUMBER: _ClassVar[int]
+    jobs: int
+    executions: int
+    access_mode: _access_pb2.AccessMode
+    def __init__(self, jobs: _Optional[int] = ..., executions: _Optional[int] = ..., access_mode: _Optional[_Union[_access_pb2.AccessMode, str]] = ...) -> None: ...
 
 class AddNodeRequest(_message.Message):
     __slots__ = ("id", "address", "request_id")

@@ -17,10 +17,15 @@ from tests.unit.raft.support import MemoryTransport
 
 
 def open_engine(
-    directory: Path, of_type: type[Engine] = Engine, *, nodes: int = 1, clock_type: type[SystemClock] = SystemClock
+    directory: Path,
+    of_type: type[Engine] = Engine,
+    *,
+    nodes: int = 1,
+    clock_type: type[SystemClock] = SystemClock,
+    new_cluster: bool | None = None,
 ) -> Engine:
     peers = {number: f"127.0.0.1:{7099 + number}" for number in range(1, nodes + 1)}
-    config = NodeConfig(node_id=1, data_dir=directory, listen=peers[1], peers=peers)
+    config = NodeConfig(node_id=1, data_dir=directory, listen=peers[1], peers=peers, new_cluster=new_cluster)
     return of_type(
         config,
         EngineEnvironment(

@@ -14,6 +14,7 @@ from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.state.machine import Machine
 from raftsched.store.environment import Store
+from tests.unit.node.engines import open_engine
 
 ENTRIES = 20
 
@@ -148,3 +149,15 @@ def test_files_that_cannot_be_opened_are_not_corrupt_and_stay(name: str, data_di
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, unlimited)
     assert (data_dir / name).exists()
+
+
+def test_a_repaired_node_that_needs_a_snapshot_lacks_the_clusters_state(data_dir: Path) -> None:
+    log = RaftLog(data_dir / "log")
+    log.reset(ENTRIES, 3)
+    log.set_joined()
+    log.flush()
+    log.close()
+    set_aside(data_dir, everything=False)
+    engine = open_engine(data_dir, nodes=3)
+    assert (engine.replica.has_joined, engine.view().has_cluster_state) == (True, False)
+    engine.close(commit=False)

@@ -16,6 +16,7 @@ from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
+from tests.unit.node.engines import open_engine, run_until
 
 OWNER = Identity("new", 1)
 NODES = [command_pb2.Member(node=number, address=f"old:{number}", voter=True) for number in (1, 2, 3)]
@@ -61,8 +62,8 @@ def data_dir(tmp_path: Path) -> Path:
 
 
 def test_a_restored_state_is_the_old_one_without_the_old_nodes(backup: Path, data_dir: Path) -> None:
-    header, access_mode = restore(backup, data_dir, OWNER)
-    assert access_mode == ACCESS_MODE_OPEN
+    header, contents = restore(backup, data_dir, OWNER)
+    assert contents.access_mode == ACCESS_MODE_OPEN
     machine = Machine(Store(data_dir / "state"), node_id=1)
     assert (machine.applied_term, machine.digest.hex()) == (4, header.digest)
     assert machine.membership == (0, b"")
@@ -94,8 +95,9 @@ def test_indexes_continue_beyond_those_that_the_old_cluster_wrote_after_the_back
     new.close()
 
 
+@pytest.mark.parametrize("later_s", [0.5, 600])
 def test_indexes_continue_beyond_those_of_an_earlier_restore_of_the_same_backup(
-    backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, later_s: float
 ) -> None:
     def restored(name: str, now_s: float) -> int:
         monkeypatch.setattr("time.time", lambda: now_s)
@@ -107,9 +109,9 @@ def test_indexes_continue_beyond_those_of_an_earlier_restore_of_the_same_backup(
         return machine.applied_index
 
     now_s = 1_790_000_000
-    first, second = restored("first", now_s), restored("second", now_s + 600)
-    # The margin covers ten minutes of writes by the first cluster, at a thousand entries per second.
-    assert second > first + 600_000
+    first, second = restored("first", now_s), restored("second", now_s + later_s)
+    # The margin covers the writes of the first cluster, at a thousand entries per second.
+    assert second > first + 1_000 * later_s
     # The index also jumps if the clock is not set.
     assert restored("third", 0) > 1_000_000
 
@@ -153,3 +155,13 @@ def test_a_disk_that_is_full_when_the_state_is_changed_is_named_and_the_director
     with pytest.raises(OSError, match=f"{RESTORING} cannot be used: .*No space left on device"):
         restore(backup, data_dir, OWNER)
     assert list(data_dir.iterdir()) == []
+
+
+def test_a_single_restored_node_leads_although_it_may_bootstrap_no_cluster(backup: Path, data_dir: Path) -> None:
+    restore(backup, data_dir, OWNER)
+    engine = open_engine(data_dir, new_cluster=False)
+    assert engine.view().has_cluster_state
+    run_until(engine, lambda: engine.machine.level > 2)
+    # No entry ends at level 3, whose migration of pauses would then run.
+    assert engine.machine.level == 4
+    engine.close(commit=False)

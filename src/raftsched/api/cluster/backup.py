@@ -13,8 +13,10 @@ from typing import TypeVar
 
 from raftsched.api.ports import Core
 from raftsched.model.errors import DiskFull, TooManyRequests
-from raftsched.store.environment import Store, level_of_copy
+from raftsched.state.queries.cluster import backup_contents
+from raftsched.store.environment import Store, level_of, read_copy
 from raftsched.store.files.backup_file import backup_chunks, describe
+from raftsched.v1.cluster_pb2 import BackupResponse
 
 T = TypeVar("T")
 
@@ -27,7 +29,7 @@ class Backups:
         # The address of the client whose backup is in progress, or "" if there is none.
         self._receiver = ""
 
-    async def stream(self, receiver: str) -> AsyncGenerator[bytes, None]:
+    async def stream(self, receiver: str) -> AsyncGenerator[BackupResponse, None]:
         """Streams a backup of the committed state. Raises DiskFull, and TooManyRequests during another backup."""
         if self._receiver:
             raise TooManyRequests(f"This node is already making a backup for {self._receiver}.")
@@ -44,18 +46,20 @@ class Backups:
                         f"node {known.node_id} has too little free space for a backup: {error.strerror}"
                     ) from error
                 raise
+            with read_copy(copy) as view:
+                level, contents = level_of(view), backup_contents(view)
             header = describe(
                 state,
                 size=copy.stat().st_size,
                 cluster_id=known.cluster_id,
                 node=known.node_id,
                 version=known.version,
-                level=level_of_copy(copy),
+                level=level,
             )
             # The file was just written and is in the page cache, so reading a chunk blocks the event loop for well
             # under a millisecond.
-            for piece in backup_chunks(header, copy):
-                yield piece
+            for number, piece in enumerate(backup_chunks(header, copy)):
+                yield BackupResponse(data=piece, contents=None if number else contents)
         finally:
             try:
                 # Deleting a large file takes seconds. Do it on a thread, so that the event loop still receives worker

@@ -31,7 +31,7 @@ from raftsched.api.jobs.messages import optional_duration, optional_timestamp, t
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
-from raftsched.model.errors import BackupNotRead, RaftschedError
+from raftsched.model.errors import BackupNotRead, NodeNotReady, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
@@ -188,9 +188,14 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
 
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         if request.without_quorum:
-            # Allow even a node that has never fully caught up: after a loss of quorum, its state may be the best that
-            # is left.
-            await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
+            known = await self._core.status()
+            if not known.has_cluster_state:
+                raise NodeNotReady(
+                    f"Node {known.node_id} is new or has lost its state, and has not fetched the cluster's data yet."
+                    " Start a node that has kept its data directory, and take the backup from that node."
+                )
+            # After a restart or a repair, the node may still be replaying its log.
+            await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=known.commit_index), context)
         else:
             # The backup must include every write that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
@@ -201,7 +206,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             async for piece in pieces:
                 try:
                     async with asyncio.timeout(BACKUP_UNREAD_S):
-                        await context.write(cluster_pb2.BackupResponse(data=piece))
+                        await context.write(piece)
                 except TimeoutError:
                     raise BackupNotRead() from None
 

@@ -12,9 +12,10 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, Any, Literal, NamedTuple
+from typing import IO, Any, Literal
 
 import click
 import grpc
@@ -63,7 +64,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     whether the backup is complete.
 
     With --without-quorum, the most up-to-date running node makes the backup. Changes committed just before the majority
-    was lost may be missing.
+    was lost may be missing. A node that has lost its own data refuses.
 
     \b
     Examples:
@@ -85,7 +86,8 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
             with progress(connection, "a node copies its data") as show:
                 write = _to_pipe if is_piped else _to_file
-                address, header = write(_Source(request, connection.credentials(), show), addresses, file)
+                source = _Source(request, connection.credentials(), show)
+                address, header = write(source, addresses, file)
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
@@ -93,15 +95,18 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     with redirect_stdout(sys.stderr if is_piped else sys.stdout):
         print_response(
             connection,
-            {"file": str(file), "from": address, **asdict(header)},
-            lambda: _print(header, [("file", file), ("from", f"node {header.node}, {address}")]),
+            {"file": str(file), "from": address, **_document(header, source.contents)},
+            lambda: _print(header, source.contents, [("file", file), ("from", f"node {header.node}, {address}")]),
         )
 
 
-class _Source(NamedTuple):
+@dataclass
+class _Source:
     request: cluster_pb2.BackupRequest
     credentials: grpc.ChannelCredentials | None
     show: Show
+    # From the node that was asked last. None if its release is older than 0.4.0.
+    contents: cluster_pb2.BackupContents | None = None
 
     @contextmanager
     def pieces(self, address: str) -> Iterator[Iterator[bytes]]:
@@ -112,6 +117,8 @@ class _Source(NamedTuple):
     def _counted(self, pieces: Iterable[cluster_pb2.BackupResponse]) -> Iterator[bytes]:
         received_bytes = 0
         for piece in pieces:
+            if not received_bytes:
+                self.contents = piece.contents if piece.HasField("contents") else None
             received_bytes += len(piece.data)
             self.show(f"received {received_bytes >> 20:,} MiB")
             yield piece.data
@@ -267,18 +274,17 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
             with locked(data_dir):
                 # Check again under the lock, since a node may have started in the directory meanwhile.
                 _refuse_if_used(data_dir)
-                header, mode = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
+                header, contents = restore_state(file, data_dir, Identity(cluster_id, node_id), read)
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason) from error
         except OSError as error:
             raise Failure(str(error)) from error
-    access_mode = AccessMode(access_pb2.AccessMode.Name(mode).removeprefix("ACCESS_MODE_"))
     if as_json:
-        new = {"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id, "access_mode": access_mode}
-        print_json(new | asdict(header))
+        new = {"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id}
+        print_json(new | _document(header, contents))
         return
-    access = _ENFORCED if access_mode == AccessMode.ENFORCE else _NOT_ENFORCED
-    _print(header, [("node", f"{node_id} of {cluster_id}, in {data_dir}"), ("access mode", f"{access_mode}: {access}")])
+    meaning = _ENFORCED if contents.access_mode == access_pb2.ACCESS_MODE_ENFORCE else _NOT_ENFORCED
+    _print(header, contents, [("node", f"{node_id} of {cluster_id}, in {data_dir}")], access_note=f": {meaning}")
 
 
 def _refuse_if_used(data_dir: Path) -> None:
@@ -294,16 +300,33 @@ def _refuse_if_used(data_dir: Path) -> None:
             )
 
 
-def _print(header: BackupHeader, facts: list[tuple[str, object]]) -> None:
+def _document(header: BackupHeader, contents: cluster_pb2.BackupContents | None) -> dict[str, Any]:
+    """Describes a backup. The header's `jobs` and `executions` count all that were ever created, even removed ones."""
+    document = asdict(header) | {"time": datetime.fromtimestamp(header.now_ms / 1000, UTC)}
+    if contents is None:
+        return document
+    mode = AccessMode(access_pb2.AccessMode.Name(contents.access_mode).removeprefix("ACCESS_MODE_"))
+    return document | {"stored_jobs": contents.jobs, "stored_executions": contents.executions, "access_mode": mode}
+
+
+def _print(
+    header: BackupHeader,
+    contents: cluster_pb2.BackupContents | None,
+    facts: list[tuple[str, object]],
+    access_note: str = "",
+) -> None:
+    known = _document(header, contents)
     print_facts(
         [
             *facts,
             ("cluster", header.cluster_id),
+            ("time", known["time"]),
             ("as of entry", f"{header.index}, term {header.term}"),
             ("digest", header.digest[:12]),
-            ("jobs", header.jobs),
-            ("executions", header.executions),
+            ("jobs", known.get("stored_jobs", f"at most {header.jobs}")),
+            ("executions", known.get("stored_executions", f"at most {header.executions}")),
             ("size", f"{header.size} bytes"),
+            ("access mode", known.get("access_mode", f"not reported by release {header.version}") + access_note),
         ]
     )
 

@@ -3,6 +3,8 @@
 This module is the command-line front end of `node/repair.py`.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,9 +21,7 @@ from raftsched.node import identity
 if TYPE_CHECKING:
     from raftsched.node.repair import Findings, Repaired
 
-
-@click.command("repair")
-@click.option(
+data_option = click.option(
     "--data",
     "data_dir",
     type=HomePath(path_type=Path, file_okay=False),
@@ -29,6 +29,10 @@ if TYPE_CHECKING:
     required=True,
     help="The node's data directory.",
 )
+
+
+@click.command("repair")
+@data_option
 @click.option("--all", "everything", is_flag=True, help="Move the log aside too, even if it is intact.")
 @click.option("--check", is_flag=True, help="Only check for corruption: change nothing, exit with 1 if there is any.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as one JSON document.")
@@ -55,19 +59,25 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
     from raftsched.node.repair import examine, set_aside
 
     as_json = chosen_connection(as_json=as_json).as_json
-    with exit_on_failure(as_json=as_json):
-        try:
-            if not (data_dir / identity.NAME).exists():
-                raise Failure(f"{data_dir} is not the data directory of a node: it has no {identity.NAME}")
-            with locked(data_dir):
-                if check:
-                    _print_findings(examine(data_dir), as_json)
-                else:
-                    _print_repaired(set_aside(data_dir, everything=everything), as_json)
-        except OtherFormat as error:
-            raise other_format_failure(error) from error
-        except OSError as error:
-            raise Failure(str(error)) from error
+    with exit_on_failure(as_json=as_json), stopped_node(data_dir):
+        if check:
+            _print_findings(examine(data_dir), as_json)
+        else:
+            _print_repaired(set_aside(data_dir, everything=everything), as_json)
+
+
+@contextmanager
+def stopped_node(data_dir: Path) -> Iterator[None]:
+    """Locks a node's data directory for the block. Raises Failure, also for the block's OtherFormat or OSError."""
+    try:
+        if not (data_dir / identity.NAME).exists():
+            raise Failure(f"{data_dir} is not the data directory of a node: it has no {identity.NAME}")
+        with locked(data_dir):
+            yield
+    except OtherFormat as error:
+        raise other_format_failure(error) from error
+    except OSError as error:
+        raise Failure(str(error)) from error
 
 
 def other_format_failure(error: OtherFormat) -> Failure:

@@ -9,6 +9,7 @@ from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
+from raftsched.v1 import access_pb2, cluster_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +46,14 @@ def counts(view: View) -> Counts:
     removed = view.get(tables.meta, meta_keys.META_REMOVED)
     executions = view.state().executions - (keys.unpack_id(removed) if removed is not None else 0)
     return Counts(job_table.count(view), executions, view.entries(tables.dead_letters))
+
+
+def backup_contents(view: View) -> cluster_pb2.BackupContents:
+    stored = counts(view)
+    mode = int.from_bytes(view.get(view.tables.meta, meta_keys.META_ACCESS_MODE) or b"") or access_pb2.ACCESS_MODE_OPEN
+    return cluster_pb2.BackupContents(
+        jobs=stored.jobs, executions=stored.executions, access_mode=access_pb2.AccessMode.Name(mode)
+    )
 
 
 def kept(view: View) -> Kept:

@@ -117,4 +117,7 @@ def read_backup_from(file: IO[bytes], path: Path, take: Callable[[bytes], object
     if file.read(1):
         raise StoreCorrupt(f"{path} is corrupt: something follows its end")
     check_level(path, level_of_format(header.state_format), header.version)
+    if header.index == 0:
+        # A node of release 0.3.0 or earlier makes such a backup if it has a new disk and is asked without a quorum.
+        raise StoreCorrupt(f"{path} is empty: node {header.node} had none of the cluster's data")
     return header

@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.cluster import service as cluster_service
 from raftsched.api.cluster.backup import Backups
+from raftsched.client import Client
 from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.model.errors import StoreCorrupt, TooManyRequests
 from raftsched.store.environment import Store
@@ -52,6 +53,15 @@ async def test_a_backup_contains_every_confirmed_write(api: Api, tmp_path: Path)
         assert view.state().digest == machine.digest
     store.close()
     assert leftovers(api) == []
+
+
+async def test_the_stated_contents_omit_deleted_jobs(api: Api) -> None:
+    await create(api, 3)
+    async with Client([api.address]) as sdk:
+        await sdk.cancel(1)
+        await sdk.delete(1)
+    first, *_ = [piece async for piece in api.cluster.Backup(cluster_pb2.BackupRequest())]
+    assert first.contents == cluster_pb2.BackupContents(jobs=2, access_mode="ACCESS_MODE_OPEN")
 
 
 async def test_the_temporary_copy_is_deleted_when_the_client_disconnects(api: Api) -> None:

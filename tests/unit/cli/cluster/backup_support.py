@@ -11,7 +11,7 @@ from raftsched.store.meta.meta_rows import StateRow
 def backup_of(state: StateRow, directory: Path, name: str) -> Path:
     """Writes a backup file of an empty state, with `state` as the state that its header describes."""
     store = Store(directory / "old")
-    store.write.put(meta_keys.META_STATE, StateRow().pack(), db=store.tables.meta)
+    store.write.put(meta_keys.META_STATE, StateRow(applied_index=1).pack(), db=store.tables.meta)
     store.commit()
     store.copy_to(copy := directory / f"copy-{name}")
     store.close()

@@ -45,7 +45,10 @@ def test_an_inaccessible_directory_is_reported_in_one_line(
 
 
 def test_a_failed_restore_leaves_the_directory_without_an_owner(tmp_path: Path) -> None:
-    wrong, right = backup_of(StateRow(applied_index=7), tmp_path, "wrong"), backup_of(StateRow(), tmp_path, "right")
+    wrong, right = (
+        backup_of(StateRow(applied_index=7), tmp_path, "wrong"),
+        backup_of(StateRow(applied_index=1), tmp_path, "right"),
+    )
     command = ["restore", "--data", str(tmp_path / "data"), "--cluster-id", "new"]
     assert CliRunner().invoke(main, [*command, "--id", "1", str(wrong)]).exit_code == 1
     result = CliRunner().invoke(main, [*command, "--id", "2", str(right)])
@@ -56,7 +59,7 @@ def test_a_failed_restore_leaves_the_directory_without_an_owner(tmp_path: Path) 
 
 def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: Path) -> None:
     """If the node started empty, it could bootstrap a new cluster without the jobs that were to be restored."""
-    right, data = backup_of(StateRow(), tmp_path, "right"), tmp_path / "data"
+    right, data = backup_of(StateRow(applied_index=1), tmp_path, "right"), tmp_path / "data"
     (data / RESTORING).mkdir(parents=True)
     command = ["--id", "1", "--cluster-id", "new", "--data", str(data)]
     result = CliRunner().invoke(main, ["node", *command, "--listen", "127.0.0.1:7101"])
@@ -72,7 +75,7 @@ def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: P
 def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_path: Path) -> None:
     """A leftover corruption note would stop the new node, and advise the operator to discard the restored state."""
     (tmp_path / "copy").write_bytes(b"state")
-    header = describe(StateRow(), size=5, cluster_id="old", node=1, version="0")
+    header = describe(StateRow(applied_index=1), size=5, cluster_id="old", node=1, version="0")
     (tmp_path / "b").write_bytes(b"".join(backup_chunks(header, tmp_path / "copy")))
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / left).touch()
@@ -81,3 +84,10 @@ def test_a_restore_refuses_a_directory_with_another_nodes_files(left: str, tmp_p
     assert result.exit_code == 1
     assert f"holds a {left} already" in result.stderr
     assert [path.name for path in (tmp_path / "data").iterdir()] == [left]
+
+
+def test_a_backup_from_a_node_without_data_is_not_restored(tmp_path: Path) -> None:
+    file, data = backup_of(StateRow(), tmp_path, "empty"), tmp_path / "data"
+    result = CliRunner().invoke(main, ["restore", str(file), "--data", str(data), "--id", "1", "--cluster-id", "new"])
+    assert (result.exit_code, data.exists()) == (1, False)
+    assert "had none of the cluster's data" in " ".join(result.stderr.split())

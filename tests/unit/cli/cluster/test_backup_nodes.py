@@ -51,7 +51,9 @@ class Node(FakeNode):
             context.abort_with_status(rpc_status.to_status(status_of(DiskFull())))
         self.is_asked.set()
         assert self.may_respond.wait(DEADLINE_S)
-        header = describe(StateRow(), size=self._backup.stat().st_size, cluster_id="c", node=1, version="0")
+        header = describe(
+            StateRow(applied_index=1), size=self._backup.stat().st_size, cluster_id="c", node=1, version="0"
+        )
         for piece in backup_chunks(header, self._backup):
             yield cluster_pb2.BackupResponse(data=piece)
 

@@ -38,12 +38,12 @@ def holds_the_state(data_dir: Path) -> bool:
     with store.read() as view:
         index = view.state().applied_index
     store.close()
-    return index > 0
+    return index > 1
 
 
 @pytest.mark.parametrize("end", ["killed", "loses power", "full", "read-only"])
 def test_no_step_of_a_restore_leaves_a_directory_that_another_node_takes_over(end: str, tmp_path: Path) -> None:
-    backup = backup_of(StateRow(), tmp_path, "backup")
+    backup = backup_of(StateRow(applied_index=1), tmp_path, "backup")
     refusal = {"full": errno.ENOSPC, "read-only": errno.EROFS}.get(end, 0)
     at = 0
     while True:

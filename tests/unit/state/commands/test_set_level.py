@@ -7,7 +7,7 @@ from raftsched.internal.v1.command_pb2 import DeleteJob, SetLevel
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, OtherFormat
 from raftsched.store import keys
-from raftsched.store.environment import level_of_copy
+from raftsched.store.environment import level_of, read_copy
 from raftsched.store.meta import meta_keys
 from tests.unit.state.support.machines import Node
 
@@ -56,7 +56,8 @@ def test_the_level_survives_a_restart_and_is_part_of_a_snapshot(first: Node, tmp
     first.machine.commit()
     first.reopen()
     first.machine.snapshot_to(tmp_path / "copy")
-    assert first.machine.level == level_of_copy(tmp_path / "copy") == 2
+    with read_copy(tmp_path / "copy") as copy:
+        assert first.machine.level == level_of(copy) == 2
     other = Node(tmp_path / "other", level=1)
     other.machine.install_snapshot(tmp_path / "copy")
     assert other.machine.level == 2
