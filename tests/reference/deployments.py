@@ -316,9 +316,9 @@ class Deployments(Model):
                 self.pause(job)
             job.predecessors = [one for one in self.predecessors(key) if one.step == job.step]
             if job.workflow and job.spec.name:
-                namesakes = self.named_steps((key[0], job.spec.name))[:-1]
+                holders = self.named_steps((key[0], job.spec.name))[:-1]
                 job.predecessors += [
-                    one for one in namesakes if (one.is_retired or one in old) and one not in job.predecessors
+                    one for one in holders if (one.is_retired or one in old) and one not in job.predecessors
                 ]
         old_by_step = {job.step: job for job in old}
         for job in live.values():

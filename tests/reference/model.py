@@ -208,7 +208,7 @@ class Model:
 
     def create_backfill(self, job: Job, number: int, ticks_ms: list[int], interval_ms: int) -> None:
         ran = {one.time_ms for one in (*job.executions, *job.queued)}
-        # Behind a removed execution, the cluster cannot tell which ticks have run.
+        # Behind a removed execution, the cluster does not know which ticks have run.
         later_ms = [*(one.fired_ms for one in job.executions), self.now_ms][1:]
         unknown_ms = max((at for one, at in zip(job.executions, later_ms, strict=True) if one.is_removed), default=0)
         left = [tick_ms for tick_ms in ticks_ms if tick_ms not in ran and tick_ms > unknown_ms]
