@@ -493,7 +493,13 @@ def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> No
 def _watch_ticks(machine: SimMachine, witness: Witness) -> None:
     """Reports new tick tables to the history, if this node is the first to apply the entry."""
     ticks, history = machine._context.ticks, witness.history
-    replace, replace_after = ticks.replace, ticks.replace_after
+    begin, replace, replace_after = ticks.begin, ticks.replace, ticks.replace_after
+
+    def watched_begin(tables: list[tuple[Schedule, list[int], meta_rows.TickTableRow]]) -> None:
+        if machine.applied_index >= witness.applied_index:
+            for schedule, _, rules in tables:
+                history.table_begun(machine._context, schedule, rules)
+        begin(tables)
 
     def watched_replace(schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         if machine.applied_index >= witness.applied_index:
@@ -505,5 +511,6 @@ def _watch_ticks(machine: SimMachine, witness: Witness) -> None:
             history.table_replaced(schedule, after_ms, rules)
         replace_after(schedule, after_ms, ticks_ms, rules)
 
+    ticks.begin = watched_begin  # type: ignore[method-assign]
     ticks.replace = watched_replace  # type: ignore[method-assign]
     ticks.replace_after = watched_after  # type: ignore[method-assign]
