@@ -137,6 +137,10 @@ class CronExpression:
                 matching.add(day)
         return matching
 
+    def has_every_day(self) -> bool:
+        """Whether the fields for days and months all have their full range."""
+        return (len(self.months), len(self.days), len(self.weekdays)) == (12, 31, 7)
+
     def has_day(self, day: int) -> bool:
         """Whether the day matches; days are counted from 1970-01-01."""
         month, day_of_month, first_weekday, length = _place_in_month(day)

@@ -16,6 +16,8 @@ from raftsched.model.zones import LAST_YEAR, TZDATA, Span, ZoneData, year_of
 # Ticks within a day: a time in seconds, a bitmap whose bit N stands for N seconds later, and the number of set bits.
 _Piece = tuple[int, int, int]
 _Crons = tuple[CronExpression, ...]
+# The steps of a binary search in a piece's bitmap: a number of bits, and the mask of that many lowest bits.
+_HALVES = [(2**power, (1 << 2**power) - 1) for power in reversed(range(DAY_S.bit_length()))]
 
 
 class TickRange:
@@ -46,8 +48,8 @@ class TickRange:
         at = bisect_right(self._before, position) - 1
         time_s, bits, _ = self._pieces[at]
         position -= self._before[at]
-        while half := bits.bit_length() // 2:
-            low = _lowest(bits, half)
+        for half, mask in _HALVES:
+            low = bits & mask
             if position < (count := low.bit_count()):
                 bits = low
             else:
@@ -101,11 +103,13 @@ class TickRange:
 
     def _at_offset(self, crons: _Crons, from_s: int, end_s: int, offset_s: int) -> Iterator[_Piece]:
         """Yields a piece for each local day of a period in which the UTC offset is constant."""
+        are_days_alike = from_s < end_s and all(cron.has_every_day() for cron in crons + self._exclusions)
+        each_day = _day_bitmap(crons, self._exclusions) if are_days_alike else None
         while from_s < end_s:
             day, second = divmod(from_s + offset_s, DAY_S)
             length_s = min(DAY_S - second, end_s - from_s)
             self.cost += len(crons) + len(self._exclusions) + len(self._schedule.calendars)
-            whole, count = _day_bitmap(_of_day(crons, day), _of_day(self._exclusions, day))
+            whole, count = each_day or _day_bitmap(_of_day(crons, day), _of_day(self._exclusions, day))
             bits = whole if length_s == DAY_S else _lowest(whole >> second, length_s)
             for use in self._schedule.calendars:
                 if use.calendar.has_day(day):
