@@ -216,6 +216,21 @@ class TickTables:
         self.rules.write(schedule, rules or meta_rows.TickTableRow())
         self._put(schedule, ticks_ms, 1)
 
+    def reuse(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow, now_ms: int) -> bool:
+        """Takes a table that was unused back into use, if it agrees with these new ticks. Returns whether it did."""
+        stored = self.rules.of(schedule.id)
+        # For a while after a calendar's change, a table has the new version but some ticks of the old one.
+        if schedule.message.calendars or stored.time_zone_database != rules.time_zone_database:
+            return False
+        coming = [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms if tick_ms > now_ms]
+        cursor = self._writer.cursor(self._tables.ticks)
+        if not coming or not cursor.set_range(keys.tick(schedule.id, now_ms + 1)):
+            return False
+        if list(islice(cursor.iternext(values=False), len(coming))) != coming:
+            return False
+        self._plan_extension(schedule)
+        return True
+
     def append(self, schedule: Schedule, ticks_ms: list[int], *, omitted: int = 0, is_final: bool = False) -> None:
         """Appends ascending ticks to a table. With `is_final`, the schedule has no ticks after these.
 

@@ -46,6 +46,17 @@ async def test_many_schedules_get_short_tick_tables_that_are_extended(
     assert len(core.machine.schedules_to_extend(core.now_ms + 3 * limits.HOUR_MS)) == 10
 
 
+async def test_recreated_schedules_keep_their_unswept_ticks(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    core, specs = harness.core, [JobSpec("h", cron=f"{minute} * * * *") for minute in range(10)]
+    for job in await harness.client.create_many(specs):
+        await harness.client.cancel(job)
+    before = core.machine.view().entries(core.store.tables.ticks)
+    monkeypatch.setattr(convert, "COMMAND_MAX_TICKS", 30)
+    await harness.client.create_many(specs)
+    assert core.machine.view().entries(core.store.tables.ticks) == before > 30
+    assert len(core.machine.schedules_to_extend(core.now_ms + 3 * limits.DAY_MS)) == 10
+
+
 @pytest.mark.parametrize("level", [levels.LEVEL_1, levels.HIGHEST])
 async def test_the_conversion_of_an_abandoned_attempt_stops(level: int) -> None:
     crons = [{"expression": f"{minute} 0 * * *", "calendars": [{"calendar": "closed"}]} for minute in range(9)]

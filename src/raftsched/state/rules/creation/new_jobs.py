@@ -61,6 +61,9 @@ def intern_schedules(
     added = (
         _add_new_schedules(context, command, counts) if command.schedules and context.level >= levels.LEVEL_4 else {}
     )
+    # Deleting the old ticks of thousands of unused schedules would take seconds. After a rewind of the clock it cannot
+    # be avoided, because an unused table may omit coming ticks.
+    may_reuse = len(command.schedules) > 1 and context.level >= levels.LEVEL_4 and not context.rewind.epoch
     pending: list[InternedSchedule | None] = []
     for number, new in enumerate(command.schedules, 1):
         count = counts[number]
@@ -72,7 +75,9 @@ def intern_schedules(
         first_tick_ms = None
         if not schedule.every_ms:
             if not users_before:
-                context.ticks.replace(schedule, list(new.ticks_ms), tick_table(new.rules, is_final=new.final))
+                ticks_ms, rules = list(new.ticks_ms), tick_table(new.rules, is_final=new.final)
+                if not (may_reuse and context.ticks.reuse(schedule, ticks_ms, rules, context.now_ms)):
+                    context.ticks.replace(schedule, ticks_ms, rules)
             first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
         pending.append(InternedSchedule(schedule, first_tick_ms, count))
     return pending
