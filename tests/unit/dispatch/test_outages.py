@@ -17,8 +17,9 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_CANCELLED, SKIP_REASON_CATCH_UP, SKIP_REASON_PAUSED
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minute, minutely
-from tests.unit.state.support.updates import times, update
+from tests.unit.state.support.updates import etag, times, update
 
 # In minutes, like all times here.
 MONTH = 43_200
@@ -176,6 +177,33 @@ def test_a_job_that_is_created_and_paused_after_an_outage_counts_from_its_own_fi
         catch_up(node)
     node.do(command_pb2.CancelJob(job=job))
     assert node.skipped(job) == [skip(MONTH + 1, 2 * MONTH + 10, SKIP_REASON_PAUSED)]
+
+
+@pytest.mark.parametrize("since", ["creation", "update", "rise", "never"])
+def test_a_join_runs_only_for_the_ticks_that_its_roots_have_in_common(tmp_path: Path, since: str) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3 if since == "rise" else levels.HIGHEST)
+    with closing(node.machine):
+        world = Graph(node)
+        rarely = create_command(ticks_ms=[minute(10)])
+        schedule = command_pb2.Schedule(expression="*/10 * * * *", time_zone="UTC")
+        rarely.schedules[0].schedule = schedule.SerializeToString()
+        (eager,) = create(node, ticks_ms=minutely(4), **ALL, catch_up_limit=60)
+        is_rare = since in ("creation", "rise")
+        (lazy,) = node.want(JobsCreated, rarely).job_ids if is_rare else create(node, ticks_ms=minutely(4))
+        (step,) = world.create([[]], outside={0: [lazy]})
+        (join,) = world.create([[]], outside={0: [eager, step]}, rules={0: ALL_DONE})
+        if since == "update":
+            node.do(command_pb2.UpdateJob(job=lazy, etag=etag(node, lazy), settings=rarely, changes_schedule=True))
+        if since == "rise":
+            node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+            node.tick()
+        come_back(node, 500)
+        replicated = catch_up(node)
+        world.run_all()
+        if since == "never":
+            assert (sorted(times(node, join)), replicated) == (minutely(60, first=441), 61)
+        else:
+            assert sorted(times(node, join)) == minutely(51, first=450)[::10]
 
 
 def test_a_jump_from_before_a_rewind_is_ignored(node: Node) -> None:

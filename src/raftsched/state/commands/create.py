@@ -24,7 +24,7 @@ from raftsched.state.rules.dependencies import new_edges, workflows
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import overlap_links
 from raftsched.state.rules.requests import idempotency_keys
-from raftsched.store import arrays, id_columns
+from raftsched.store import arrays, id_columns, keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import with_prefix
 
@@ -66,6 +66,7 @@ def apply_create_jobs(
     first = write_jobs(context, jobs, interned, schedules)
     if plan is not None:
         new_edges.write(context, plan, first)
+        outages.note_joins(context, [keys.pack_id(first + number) for number in plan.recurring_joins()])
     if command.nodes:
         workflows.write(context, command.nodes, first)
     if names:

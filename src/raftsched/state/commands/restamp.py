@@ -88,7 +88,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     found = list(islice(job_table.scan(writer, place), limit + 1))
     following = found.pop()[0] if len(found) > limit else None
     if writer.get(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is not None:
-        _note_lookbacks(context, [job_row for _, job_row in found])
+        _note_lookbacks(context, found)
         if following is None:
             writer.delete(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS)
     changed = _change_cutoffs(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
@@ -111,11 +111,12 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     context.due.put_jobs(moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
-def _note_lookbacks(context: ApplyContext, job_rows: Iterable[bytes]) -> None:
-    for job_row in job_rows:
+def _note_lookbacks(context: ApplyContext, jobs: Iterable[tuple[bytes, bytes]]) -> None:
+    for job_key, job_row in jobs:
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
             settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
             outages.note_settings(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), settings)
+            outages.note_downstreams(context, job_row[rows.JOB_SCHEDULE], job_key)
 
 
 def _change_cutoffs(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:

@@ -358,6 +358,9 @@ def _change_schedule(
         context.ticks.note_early(pending.schedule, profile.early_ms)
         outages.note_settings(context, pending.schedule, profile.message)
         outages.pin(context, pending.schedule, after_ms)
+        # The other roots of a join may stay on the former schedule.
+        for schedule_key in (job_row[rows.JOB_SCHEDULE], new_schedule):
+            outages.note_downstreams(context, schedule_key, job_key)
     changed = rows.changed_job(
         job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )

@@ -57,6 +57,12 @@ class Plan:
     recurring: set[int]
     upstreams: _Upstreams
 
+    def recurring_joins(self) -> list[int]:
+        """Returns the recurring jobs that have several upstreams."""
+        return [
+            job for job in self.rules if job in self.recurring and len(self.outside[job]) + len(self.inside[job]) > 1
+        ]
+
 
 def check(
     context: ApplyContext,

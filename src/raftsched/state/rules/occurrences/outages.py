@@ -7,18 +7,28 @@ Omitted ticks have numbers but no rows, so a range of ticks can be counted only 
 * The latest, as far back as the schedule's *lookback*: the most that the settings of any of its jobs can ask for.
 * Those around each *pin*: a time beyond the table's end at which a job started, paused, resumed or was cancelled.
 
+A *join* is a job with several upstreams. If its roots have different schedules, one root may run an old tick, and the
+join must know whether the others have skipped that tick or never had it. Such schedules get the longest lookback.
+
 Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback.
 """
+
+from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
-from raftsched.state.memory.ticks import SHORTEST_LOOKBACK, Lookback, Timetable
+from raftsched.state.memory.ticks import LONGEST_LOOKBACK, SHORTEST_LOOKBACK, Lookback, Timetable
 from raftsched.state.rules.occurrences import catch_up, skipped
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import job_table
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.dependency_rows import Wait
+
+# The most edges that are read to show that a job is the only root of its downstreams.
+_MAX_EDGES_READ = 32
 
 
 def note_settings(context: ApplyContext, schedule: Schedule, settings: command_pb2.Profile) -> None:
@@ -29,6 +39,50 @@ def note_settings(context: ApplyContext, schedule: Schedule, settings: command_p
     lookback = Lookback(ticks, settings.jitter_ms)
     if lookback != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.LEVEL_4:
         context.ticks.widen_lookback(schedule.id, lookback)
+
+
+def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
+    """Widens the lookbacks of the roots of these new jobs, unless all those roots share one schedule."""
+    if context.level < levels.LEVEL_4:
+        return
+    seen, roots = set(join_keys), []
+    found = [*seen]
+    while found:
+        if upstreams := _upstreams(context, job_key := found.pop()):
+            found += set(upstreams) - seen
+            seen.update(upstreams)
+        else:
+            roots.append(job_key)
+    schedules = {job_row[rows.JOB_SCHEDULE] for _, job_row in job_table.get_many(context.writer, sorted(roots))}
+    schedules.discard(rows.NO_SCHEDULE)
+    if len(schedules) > 1:
+        for schedule_key in sorted(schedules):
+            _keep_all(context, schedule_key)
+
+
+def note_downstreams(context: ApplyContext, schedule_key: bytes, job_key: bytes) -> None:
+    """Widens the lookback of the job's new or former schedule if a join below the job may have another root."""
+    if context.level < levels.LEVEL_4 or not context.graph.has_edges or schedule_key == rows.NO_SCHEDULE:
+        return
+    below = [job_key]
+    edges = (key for one in below for key, kind in with_prefix(context.writer, context.tables.edges, one) if not kind)
+    for edge in edges:
+        below.append(edge[keys.ID_BYTES :])
+        if len(below) > _MAX_EDGES_READ:
+            break
+    if len(below) > _MAX_EDGES_READ or not all(set(below).issuperset(_upstreams(context, one)) for one in below):
+        _keep_all(context, schedule_key)
+
+
+def _upstreams(context: ApplyContext, job_key: bytes) -> list[bytes]:
+    value = context.writer.get(context.tables.waits, job_key)
+    return id_columns.split_ids(Wait.unpack(value).upstreams) if value is not None else []
+
+
+def _keep_all(context: ApplyContext, schedule_key: bytes) -> None:
+    schedule = context.catalog.schedule(schedule_key)
+    if not schedule.every_ms and context.ticks.rules.is_used(schedule.id):
+        context.ticks.widen_lookback(schedule.id, LONGEST_LOOKBACK)
 
 
 def pin(context: ApplyContext, schedule: Schedule, time_ms: int) -> bool:
