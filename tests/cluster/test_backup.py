@@ -98,6 +98,15 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
             new.nodes[number].start()
         new.wait_serving()
         assert {job.id for job in new.api.list_jobs()} == set(jobs)
+
+        # A late restore has a higher index than the running cluster, but lacks its entries.
+        late = new.nodes[3]
+        late.kill()
+        shutil.rmtree(new.data_dir(3))
+        command("restore", file, "--data", new.data_dir(3), "--id", 3, "--cluster-id", NEW)
+        late.start()
+        until(lambda: not late.alive, "the node that was restored late stops")
+        assert "has begun without that restore" in late.tail()
     finally:
         new.close()
     for node in lost:

@@ -27,7 +27,7 @@ class Bootstrap:
 
     def __init__(self, shared: Shared) -> None:
         self._config, self._clock, self._log, self._roster = shared.config, shared.clock, shared.log, shared.roster
-        self._consensus = shared.consensus
+        self._consensus, self._machine = shared.consensus, shared.machine
         self._began_s = self._clock.monotonic()
         self._logged_reason = ""
 
@@ -54,8 +54,8 @@ class Bootstrap:
             return ""
         if self._roster.has_seen_newer_membership:
             return "a member of an existing cluster has connected"
-        # `restore` leaves a state without a membership or log entries, and is itself the request for a new cluster.
-        if self._roster.history.index == 0 and self._log.last_index == self._log.base_index > 0:
+        # A restore is itself the request for a new cluster.
+        if self._is_restored:
             return ""
         if config.new_cluster is not None:
             return "" if config.new_cluster else "new_cluster is false"
@@ -63,11 +63,33 @@ class Bootstrap:
             return f"members get {config.bootstrap_wait_ms / 1000:g} s to connect; --new-cluster skips this wait"
         return ""
 
+    @property
+    def _is_restored(self) -> bool:
+        """Whether the node is as `restore` left it: with a state, but without a membership or log entries."""
+        log = self._log
+        return not log.joined and self._roster.history.index == 0 and log.last_index == self._machine.applied_index > 0
+
+    def check_restore(self, cluster_index: int) -> None:
+        """Raises InvalidField if this node was restored, and its cluster has begun from an earlier state.
+
+        `cluster_index` is a leader's commit index or the index of a peer's membership, or 0 if there is none. Neither
+        lies before the state from which the cluster began. A node whose restored index is higher would take the
+        cluster's entries for ones that it has compacted, and acknowledge them without storing them.
+        """
+        if 0 < cluster_index < self._log.base_index and self._is_restored:
+            raise InvalidField(
+                "this node was restored from a backup, but its cluster has begun without that restore. To join the"
+                " cluster, empty the data directory; the node then fetches the data from the others. To go back to the"
+                " backup, restore it under a new cluster_id",
+                field="data_dir",
+            )
+
     def check(self) -> None:
         """Raises InvalidField if this node has already bootstrapped, and then a member of an existing cluster connects.
 
-        That stops the node before its unrelated log can mislead the existing cluster.
+        That stops the node before its unrelated log can mislead the existing cluster. `check_restore` applies too.
         """
+        self.check_restore(self._roster.seen_membership_index)
         # A sole member appends every membership change itself, so a newer membership must be from another cluster.
         if not self._roster.peers and self._consensus.is_leader and self._roster.has_seen_newer_membership:
             raise InvalidField(

@@ -132,6 +132,10 @@ class Recovery:
             self._warn_at_s = math.inf
             logger.warning("waiting for every member: this node is new or has lost its log", extra={"missing": missing})
 
+    def check_leader(self, commit_index: int) -> None:
+        """Raises InvalidField if this node's restored state is no part of the leader's history."""
+        self._bootstrap.check_restore(commit_index)
+
     def is_term_reply(self, reply: peer_pb2.VoteReply) -> bool:
         return reply.for_term == self._term_query.for_term
 

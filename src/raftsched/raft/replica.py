@@ -376,6 +376,7 @@ class Replica:
     def _on_leader_message(self, peer: int, term: int, message: peer_pb2.PeerMessage) -> None:
         self._elections.on_leader_contact(peer, term)
         if message.HasField("append"):
+            self._recovery.check_leader(message.append.commit_index)
             self.seen_commit_index = max(self.seen_commit_index, message.append.commit_index)
             self._leader_has_quorum = not message.append.lacks_quorum
         if message.HasField("snapshot_chunk"):

@@ -40,9 +40,14 @@ class Roster:
         return self._config.node_id in self.membership.voters and not self.is_refused
 
     @property
+    def seen_membership_index(self) -> int:
+        """The index of the newest membership that a peer has announced when it connected, or 0."""
+        return self._transport.seen_membership_index
+
+    @property
     def has_seen_newer_membership(self) -> bool:
         """Whether a peer has announced, when it connected, a newer membership than this node has."""
-        return self._transport.seen_membership_index > self.history.index
+        return self.seen_membership_index > self.history.index
 
     def electors(self, log: RaftLog) -> frozenset[int]:
         """Returns the nodes to ask for votes, or for their terms: the members, and any voter whose removal is

@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model.errors import InvalidField
 from raftsched.raft.membership import Membership
 from tests.unit.raft.growing import GrowingCluster
 from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.solo_steps import membership_entry
-from tests.unit.raft.support import SimCluster, SimNode
+from tests.unit.raft.support import ChainMachine, SimCluster, SimNode
 
 A = entry(b"a")
 ASKING, FILLING = peer_pb2.RECOVERY_STAGE_ASKING, peer_pb2.RECOVERY_STAGE_FILLING
@@ -266,3 +267,33 @@ def test_a_part_of_the_log_is_not_the_clusters_state(emptied: Solo) -> None:
     assert not emptied.replica.has_cluster_state
     emptied.append(prev=1, prev_term=1, entries=[(1, A)], commit=2)
     assert emptied.replica.has_cluster_state
+
+
+@pytest.fixture
+def restored(tmp_path: Path) -> Iterator[Solo]:
+    """A node with a state at index 3, but with neither a membership nor a log."""
+    machine = ChainMachine(tmp_path / "state.json")
+    for index in (1, 2, 3):
+        machine.apply_entry(index, 1, A[1:])
+    machine.commit()
+    with closing(Solo(tmp_path, joined=False)) as solo:
+        yield solo
+
+
+def test_a_restored_node_follows_a_leader_that_began_at_its_index(restored: Solo) -> None:
+    restored.transport.seen_membership_index = 4
+    restored.report_terms(2, 3)
+    assert [reply.match_index for reply in heartbeat(restored, index=3, commit=3)] == [3]
+
+
+def test_a_restored_node_acknowledges_nothing_to_a_leader_that_began_earlier(restored: Solo) -> None:
+    restored.report_terms(2, 3)
+    with pytest.raises(InvalidField, match="begun without that restore"):
+        heartbeat(restored, index=2, commit=2, term=2)
+    assert not restored.transport.take(body="append_reply")
+
+
+def test_a_node_that_was_restored_late_stops_even_without_a_leader(restored: Solo) -> None:
+    restored.transport.seen_membership_index = 2
+    with pytest.raises(InvalidField, match="begun without that restore"):
+        restored.tick()
