@@ -4,7 +4,9 @@ import json
 import shutil
 from pathlib import Path
 
-from raftsched.v1 import execution_pb2, job_pb2
+import pytest
+
+from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
@@ -111,6 +113,20 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
         new.close()
     for node in lost:
         node.start()
+
+
+@pytest.mark.soak
+def test_a_removed_node_makes_a_backup_only_if_it_alone_is_named(cluster: Cluster, tmp_path: Path) -> None:
+    nodes = list(cluster.addresses.values())
+    command("cluster", "remove", 3, nodes=nodes)
+    until(lambda: cluster.node(3).status().health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER, "node 3 knows its removal")
+    for number in (1, 2):
+        cluster.nodes[number].kill()
+    backup = ("cluster", "backup", "--without-quorum", tmp_path / "last.backup")
+    assert "since its removal" in " ".join(command(*backup, nodes=nodes, exit_code=5).output.split())
+    command(*backup, nodes=[cluster.addresses[3]])
+    for number in (1, 2):
+        cluster.nodes[number].start()
 
 
 def is_leased_again(cluster: Cluster, job_id: int, before: execution_pb2.Execution) -> bool:

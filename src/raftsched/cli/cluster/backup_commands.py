@@ -205,7 +205,7 @@ def _backup_order(connection: Connection, client: SyncClient) -> Sequence[str]:
 
 
 def _most_up_to_date(connection: Connection, client: SyncClient) -> str:
-    """Returns the address of the node with the highest applied index, ignoring nodes that are down or diverged.
+    """Returns the address of the member with the highest applied index, ignoring those that are down or diverged.
 
     If the user gave exactly one address, returns that address.
     """
@@ -215,10 +215,14 @@ def _most_up_to_date(connection: Connection, client: SyncClient) -> str:
     applied = {
         one.dial_address: one.status.applied_index
         for one in reports
-        if one.status and one.status.health != NodeHealth.DIVERGED
+        if one.status and one.status.health not in (NodeHealth.DIVERGED, NodeHealth.NOT_A_MEMBER)
     }
     if not applied:
-        raise Failure("no intact node responds", exit_code=UNAVAILABLE, advice="name a running node with --node")
+        raise Failure(
+            "no intact node responds that is a member",
+            exit_code=UNAVAILABLE,
+            advice="name a running node with --node; a removed node lacks all changes since its removal",
+        )
     return max(applied, key=applied.__getitem__)
 
 
