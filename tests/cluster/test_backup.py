@@ -125,6 +125,7 @@ def test_a_removed_node_makes_a_backup_only_if_it_alone_is_named(cluster: Cluste
     backup = ("cluster", "backup", "--without-quorum", tmp_path / "last.backup")
     assert "since its removal" in " ".join(command(*backup, nodes=nodes, exit_code=5).output.split())
     command(*backup, nodes=[cluster.addresses[3]])
+    cluster.exclude(3)
     for number in (1, 2):
         cluster.nodes[number].start()
 
