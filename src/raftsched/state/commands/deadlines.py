@@ -1,11 +1,12 @@
 """Applies Tick, the timer command that the leader proposes whenever `next_deadline_ms` has been reached.
 
 Tick expires worker sessions, run timeouts (limits on an attempt's duration) and start deadlines (limits on how late a
-run may start). It also advances background work by one bounded step: deleting a job's history, backfills, repairs after
-a clock rewind, assigning new cron ticks to jobs, and data migrations after the level has risen. The command is
-unrelated to the ticks of a schedule.
+run may start). It also advances background work by one bounded step: deleting a job's history, cancelling its backlog,
+backfills, repairs after a clock rewind, assigning new cron ticks to jobs, and data migrations after the level has
+risen. The command is unrelated to the ticks of a schedule.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
@@ -28,6 +29,7 @@ from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
 from raftsched.state.rules.row_budget import Budget
+from raftsched.state.rules.stopping import cancelled_backlog
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2
@@ -40,6 +42,11 @@ MAX_DEADLINES = 10_000
 BACKGROUND_ROWS = 1_000
 # The delay before a run timeout is checked again, if it was deferred because the worker has been silent.
 RECHECK_MS = 500
+_BACKGROUND_STEPS: dict[int, Callable[[ApplyContext, bytes], None]] = {
+    keys.DELETION: delete.remove_more,
+    keys.BACKFILL: backfill_steps.step,
+    keys.CANCELLATION: cancelled_backlog.step,
+}
 
 
 def next_deadline_ms(context: ApplyContext) -> int | None:
@@ -55,7 +62,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
     timeout_ms = _first_ms(context, keys.RUN_TIMEOUT)
     if timeout_ms is not None:
         times.append(max(timeout_ms, context.state.session_floor_ms))
-    for kind in (keys.START_DEADLINE, keys.DELETION, keys.BACKFILL):
+    for kind in (keys.START_DEADLINE, *_BACKGROUND_STEPS):
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
             times.append(start_ms)
@@ -100,7 +107,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
         if budget.is_spent:
             break
         start_deadline.on_deadline(context, key)
-    for kind, advance in ((keys.DELETION, delete.remove_more), (keys.BACKFILL, backfill_steps.step)):
+    for kind, advance in _BACKGROUND_STEPS.items():
         budget = Budget(context.writer, BACKGROUND_ROWS)
         for key in _expired(context, kind, limit):
             advance(context, key)

@@ -9,6 +9,7 @@ from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
 from raftsched.state.rules.executions import indexing, readiness
 from raftsched.state.rules.metrics import stored_counts
+from raftsched.state.rules.stopping import cancelled_backlog
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
@@ -36,6 +37,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
         pause_migration.begin_level(context)
     elif command.level == levels.LEVEL_4:
         restamp.begin_level(context)
+        cancelled_backlog.begin_level(context)
         readiness.migrate_some(context)
     return Done()
 

@@ -98,7 +98,7 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
         if has_older:
-            cancellation.cancel_when_leased(context, job_key)
+            cancellation.cancel_older(context, job_key)
         cancellation.set_cancelled(context, job_key, job_row)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from raftsched.model import levels
 from raftsched.state.commands.rewind import jobs, timers
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.row_budget import Budget
@@ -29,6 +30,8 @@ class _Phase:
     table: str
     repair: Callable[[ApplyContext, bytes, bytes], bool | None]
     prefix: bytes = b""
+    # The first level that has this phase. Phases of later levels come last.
+    level: int = levels.LEVEL_2
 
 
 # Small tables come first. Schedules must be repaired before jobs, which look up their ticks.
@@ -36,12 +39,13 @@ _PHASES = (
     _Phase("deadlines", timers.repair_session, bytes((keys.SESSION_EXPIRY,))),
     _Phase("leases", timers.repair_lease),
     _Phase("limits", timers.repair_limit),
-    _Phase("deadlines", timers.repair_deletion, bytes((keys.DELETION,))),
+    _Phase("deadlines", timers.repair_background_step, bytes((keys.DELETION,))),
     _Phase("deadlines", timers.repair_backfill, bytes((keys.BACKFILL,))),
     _Phase("schedules", jobs.repair_schedule),
     _Phase("due", timers.repair_retry),
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
+    _Phase("deadlines", timers.repair_background_step, bytes((keys.CANCELLATION,)), levels.LEVEL_4),
 )
 
 
@@ -98,7 +102,8 @@ def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
         if number == limit or budget.is_spent or phase.repair(context, key, value):
             rewind.place = key
             return len(found)
-    rewind.phase, rewind.place = (rewind.phase + 1) % (len(_PHASES) + 1), b""
+    phases = sum(one.level <= context.level for one in _PHASES)
+    rewind.phase, rewind.place = (rewind.phase + 1) % (phases + 1), b""
     return len(found)
 
 

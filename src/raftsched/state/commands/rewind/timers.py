@@ -106,7 +106,7 @@ def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits_eased([slot])
 
 
-def repair_deletion(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
+def repair_background_step(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     if keys.unpack_deadline(deadline)[1] > context.now_ms:
         _move_deadline(context, deadline, context.now_ms)
 

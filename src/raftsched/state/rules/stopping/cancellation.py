@@ -57,9 +57,9 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob) -> None:
     # The overlap queue is emptied first. Otherwise cancelling an execution would start the next queued occurrence.
     overlap.skip_queued(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
     for execution_key, execution_row in job.in_flight:
-        _cancel_execution(context, execution_key, execution_row)
+        cancel_execution(context, execution_key, execution_row)
     if job.has_older:
-        cancel_when_leased(context, job.job_key)
+        cancel_older(context, job.job_key)
     set_cancelled(context, job.job_key, job.job_row)
 
 
@@ -82,6 +82,19 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     operation_queue.wake_retirement(context, job_key)
 
 
+def cancel_older(context: ApplyContext, job_key: bytes) -> None:
+    """Has later commands cancel the executions that were too old for the cancel's search; see cancelled_backlog.py."""
+    cancel_when_leased(context, job_key)
+    if context.level >= levels.LEVEL_4:
+        set_timer(context, keys.unpack_id(job_key))
+
+
+def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: int = 0) -> None:
+    """Writes the job's CANCELLATION timer. store/keys.py describes `position`."""
+    timer_key = keys.deadline(keys.CANCELLATION, context.now_ms + delay_ms, job)
+    context.writer.put(context.tables.deadlines, timer_key, position)
+
+
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
     """Flags the job so that the Lease command cancels its executions instead of granting them.
 
@@ -92,7 +105,7 @@ def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
     context.cancelling.add(job_key)
 
 
-def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+def cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Removes the execution from the ready queue, the due index or its lease, and sets it to CANCELLED."""
     status = execution_row[rows.EXECUTION_STATUS]
     number = keys.unpack_id(execution_key)

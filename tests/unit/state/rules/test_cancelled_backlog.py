@@ -1,0 +1,92 @@
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.limits import HOUR_MS
+from raftsched.state.results import JobCancelled
+from raftsched.state.rules.executions import unfinished
+from raftsched.state.rules.stopping import cancelled_backlog
+from raftsched.store import keys
+from raftsched.v1 import job_pb2
+from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node, cancel_command, minutely
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unfinished, "MAX_EXECUTIONS", 2)
+    monkeypatch.setattr(cancelled_backlog, "STEP", 2)
+
+
+def backlog(node: Node, count: int, **settings: int) -> int:
+    (job,) = node.create(ticks_ms=minutely(3, first=600), overlap=job_pb2.OVERLAP_POLICY_ALLOW, **settings)
+    node.batch(*[command_pb2.TriggerJob(job=job, key=f"{job} {number}") for number in range(count)])
+    return job
+
+
+def run_timers(node: Node) -> None:
+    for _ in range(20):
+        node.tick()
+        node.machine.commit()
+        node.reopen()
+    node.check()
+
+
+def is_over(node: Node) -> bool:
+    has_timer = any(key[0] == keys.CANCELLATION for key, _ in node.table("deadlines"))
+    return not has_timer and not node.machine._context.cancelling
+
+
+@pytest.mark.parametrize(("count", "overlap_limit"), [(7, 0), (8, 0), (8, 10)])
+def test_a_backlog_is_cancelled_in_steps_without_a_worker(node: Node, count: int, overlap_limit: int) -> None:
+    job = backlog(node, count, overlap_limit=overlap_limit)
+    node.want(JobCancelled, cancel_command(job))
+    node.tick()
+    assert node.machine.ready_by_queue["default"] >= count - 4
+    run_timers(node)
+    assert [row.status for row in node.executions_of(job)] == [CANCELLED] * count
+    assert is_over(node)
+
+
+def test_a_leased_execution_may_finish_but_does_not_wait_again(node: Node) -> None:
+    job = backlog(node, 8)
+    token = node.lease(node.open_session(ttl_ms=HOUR_MS), 4).token
+    node.fail(token, [1])
+    node.want(JobCancelled, cancel_command(job))
+    run_timers(node)
+    assert [node.state_of(number) for number in range(1, 6)] == [CANCELLED, LEASED, LEASED, LEASED, CANCELLED]
+    assert node.machine.next_deadline_ms() == node.now_ms + cancelled_backlog.RECHECK_MS
+    assert node.fail(token, [2]) == node.ack(token, [3]) == node.release(token, [4]) == []
+    node.advance(cancelled_backlog.RECHECK_MS)
+    run_timers(node)
+    assert [node.state_of(number) for number in (2, 3, 4)] == [CANCELLED, SUCCEEDED, CANCELLED]
+    assert is_over(node)
+
+
+@pytest.mark.parametrize("event", ["delete", "rewind"])
+def test_the_backlog_ends_despite_an_event_in_between(node: Node, event: str) -> None:
+    job = backlog(node, 15)
+    node.want(JobCancelled, cancel_command(job))
+    if event == "delete":
+        node.do(command_pb2.DeleteJob(job=job))
+    else:
+        node.rewind(HOUR_MS)
+    run_timers(node)
+    assert not node.machine.ready_by_queue.get("default")
+    assert is_over(node)
+
+
+def test_the_rise_to_level_4_ends_the_backlogs_of_earlier_cancels(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3)
+    try:
+        for _ in range(5):
+            node.want(JobCancelled, cancel_command(backlog(node, 6)))
+        run_timers(node)
+        assert node.machine.ready_by_queue["default"] == 20
+        node.do(command_pb2.SetLevel(level=levels.LEVEL_4, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_4]))
+        run_timers(node)
+        assert {node.state_of(number) for number in range(1, 31)} == {CANCELLED}
+        assert is_over(node)
+    finally:
+        node.machine.close()
