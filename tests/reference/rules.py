@@ -26,6 +26,7 @@ RULES = {
     8: "Due jobs that have not fired count for round-robin, figures and commands.",
     9: "An execution gets the right payload and progress, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
+    11: "Nothing remains once everything has ended and all retention has passed.",
 }
 _MOST_LEASES_UNSERVED = 2
 

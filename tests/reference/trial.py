@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.reference import comparison, node, rules
 from tests.reference.operations import OPERATIONS, Operation
 from tests.reference.world import NAMESPACES, RuleBroken, Step, World
+from tests.unit.state.support import remains
 
 STEPS = 64
 # A seed has at least one feature of each pair, and each other feature with the probability below. A few features at a
@@ -88,6 +89,8 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
                 outcome.made[_make(world, steps[-1]).__name__] += 1
                 for rule, text in _breaches(world, steps[-1]):
                     note(rule, text)
+            if left := remains.check(world.node.machine, deletes=random.Random(f"ending {seed}").random() < 0.5):
+                note(11, f"larger than in a new cluster: {left}")
         except RuleBroken as broken:
             note(broken.rule, str(broken))
         except Exception as error:  # noqa: BLE001  reported with its seed and steps

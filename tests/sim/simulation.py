@@ -2,6 +2,7 @@
 
 import gc
 import logging
+import math
 import random
 import shutil
 import subprocess
@@ -41,6 +42,7 @@ from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Network
 from tests.sim.world.node import ROUND_US, SimNode
 from tests.sim.world.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
+from tests.unit.state.support import remains
 
 ROOT = Path(__file__).resolve().parents[2]
 # Network addresses are numbers: nodes start at 1, workers at FIRST_WORKER, and clients here.
@@ -309,6 +311,7 @@ class Simulation:
             self._checks += 1
             self._checks_with_leader += self.leader() is not None
         summary = self._finish()
+        self._check_nothing_remains()
         self.close()
         return Outcome(
             seed=self.seed,
@@ -429,6 +432,14 @@ class Simulation:
         if self.settings.has_deployments:
             return deployments.check_deployments(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return check_final_state(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
+
+    def _check_nothing_remains(self) -> None:
+        """Empties one node's state machine. Its entries bypass Raft, so the witness must ignore them."""
+        rng = self._rng("ending")
+        with mock.patch.multiple(self.witness, applied=lambda *_: None, applied_index=math.inf):
+            left = remains.check(rng.choice(self.nodes).live.engine.machine, deletes=rng.random() < 0.5)
+        if left:
+            raise Violation(f"after everything has ended and expired, larger than in a new cluster: {left}")
 
     def _is_healthy(self) -> bool:
         leader = self.leader()

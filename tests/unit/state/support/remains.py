@@ -1,0 +1,180 @@
+"""Checks that nothing remains: ends everything in a state machine, lets all retention pass, and measures what is left.
+
+The reference model and the simulator end each run with `check`. Tables, kinds of `meta` rows and containers in memory
+are found by reflection, so new ones are measured without a change here.
+"""
+
+import re
+import tempfile
+from array import array
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from dataclasses import fields
+from fnmatch import fnmatchcase
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from raftsched.dispatch.reclaim_loop import ReclaimLoop
+from raftsched.dispatch.sweep_loop import SweepLoop
+from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
+from raftsched.model.errors import JobFinished
+from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
+from raftsched.model.retention import RetentionSettings
+from raftsched.state.commands.calendars import unpack_calendar
+from raftsched.state.machine import Machine
+from raftsched.state.results import Rejected, Result
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declarations
+from raftsched.v1 import access_pb2
+from tests.unit.state.support.machines import Node
+
+# What may be larger than in a new cluster: patterns of names, and by how much at most.
+MAY_REMAIN: dict[str, float] = {}
+_MOST_ROUNDS = 5_000
+
+
+def check(machine: Machine, *, deletes: bool) -> dict[str, int]:
+    """Empties the machine, and returns the sizes of what should not have remained, by name.
+
+    With `deletes`, jobs are deleted. Otherwise they are cancelled, and retention must remove them.
+    """
+    ending = _Ending(machine)
+    ending.end_jobs(deletes=deletes)
+    ending.pass_retention()
+    ending.delete_resources()
+    ending.pass_retention()
+    return {name: size for name, size in (_sizes(ending) - _sizes_when_new()).items() if size > _allowance(name)}
+
+
+def _allowance(name: str) -> float:
+    return next((most for pattern, most in MAY_REMAIN.items() if fnmatchcase(name, pattern)), 0)
+
+
+class _Ending(Node):
+    """Takes over a running machine, whose memory has seen the whole run, as its operator and leader."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine, self.store, self.node_id = machine, machine._store, machine._node_id
+        self.now_ms, self.next_request, self.entries = machine.now_ms, 1 << 63, []
+        self._monotonic_s = 0.0
+
+    def end_jobs(self, *, deletes: bool) -> None:
+        for session in [*self.machine.sessions]:
+            self._must(command_pb2.CloseSession(session=session))
+        self._settle()
+        # Downstream jobs come first, because the end of an upstream may start them.
+        for job in sorted(self._jobs(), reverse=True):
+            if deletes:
+                self._must(command_pb2.DeleteJob(job=job))
+            else:
+                self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
+        self._settle()
+        for key, _ in self.table("dead_letters") if not deletes else ():
+            self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+
+    def delete_resources(self) -> None:
+        """Deletes what the manual says is kept until somebody deletes it."""
+        for job, row in self._jobs().items():
+            if row.state == rows.JOB_COMPLETED:
+                self._must(command_pb2.DeleteJob(job=job))
+        for key, value in self.table("calendars"):
+            namespace, name = key.decode().split("\0")
+            self._must(command_pb2.DeleteCalendar(namespace=namespace, name=name, replaced=unpack_calendar(value)[0]))
+        for key, _ in self.table("limits"):
+            self._must(command_pb2.DeleteLimit(scope=key[0], name=key[1:].decode()))
+        for queue in [*self.machine.queues.pauses]:
+            self._must(command_pb2.ResumeQueue(queue=queue))
+        for rule in [*self.machine.alerts.rules.values()]:
+            self._must(alerting_pb2.DeleteAlertRule(namespace=rule.message.namespace, name=rule.message.name))
+        for name in [*self.machine.alerts.channels]:
+            self._must(alerting_pb2.DeleteAlertChannel(name=name))
+        self._must(grants_pb2.SetAccessMode(mode=access_pb2.ACCESS_MODE_OPEN))
+        for name in self.machine.access.by_name:
+            self._must(grants_pb2.RevokeGrant(name=name))
+        self._settle()
+        # The name of a declared one-off that has run is remembered until it is pruned.
+        for key, value in self.table("declared"):
+            if key.startswith(b"D") and (declared := command_pb2.Declaration.FromString(value)).has_run:
+                guard = declarations.guard(self.machine.view(), declared)
+                self._must(command_pb2.Ensure(declaration=declared, guard=guard, prunes=True))
+
+    def pass_retention(self) -> None:
+        self._settle()
+        self.advance(RETENTION_AGE_MAX_MS + DAY_MS)
+        ports = {"machine": self.machine, "submit": self._submit, "clock": self}
+        self._settle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
+
+    def monotonic(self) -> float:
+        return self._monotonic_s
+
+    def _jobs(self) -> dict[int, rows.JobRow]:
+        return {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
+
+    def _settle(self, *loops: ReclaimLoop | SweepLoop) -> None:
+        """Runs the timers and the loops until they propose nothing more."""
+        self.batch()
+        for _ in range(_MOST_ROUNDS):
+            index = self.machine.applied_index
+            self._monotonic_s += 3_600
+            if (deadline_ms := self.machine.next_deadline_ms()) is not None and deadline_ms <= self.now_ms:
+                self.tick()
+            for loop in loops:
+                loop.step(self._monotonic_s)
+            if self.machine.applied_index == index:
+                self.machine.commit()
+                return
+        last = command_pb2.Command.FromString(command_pb2.Entry.FromString(self.entries[-1]).commands[0])
+        raise AssertionError(f"{last.WhichOneof('op')} is proposed for ever, with {_sizes(self) - _sizes_when_new()}")
+
+    def _submit(self, command: command_pb2.Command, _ops: int, on_result: Callable[[Result], None]) -> None:
+        on_result(self.do(getattr(command, command.WhichOneof("op"))))
+
+    def _must(self, operation: Any, unless: Any = ()) -> None:
+        result = self.do(operation)
+        assert not isinstance(result, Rejected) or isinstance(result.error, unless), (operation, result)
+
+
+@cache
+def _sizes_when_new() -> Counter[str]:
+    with tempfile.TemporaryDirectory() as directory, closing(Node(Path(directory)).machine) as machine:
+        ending = _Ending(machine)
+        ending.pass_retention()
+        return _sizes(ending)
+
+
+def _sizes(node: Node) -> Counter[str]:
+    """Counts the rows of each table, those of `meta` by the word that starts their key, and the items in memory."""
+    sizes: Counter[str] = Counter()
+    view = node.machine.view()
+    for table in fields(view.tables):
+        for key in view.cursor(getattr(view.tables, table.name)).iternext(values=False):
+            word = re.match(rb"[a-z_]*", key)[0].decode()
+            sizes[f"meta {word}" if table.name == "meta" else f"table {table.name}"] += 1
+    for name, size in _containers(node.machine):
+        sizes[name] += size
+    return sizes
+
+
+def _containers(root: object) -> Iterator[tuple[str, int]]:
+    """Yields the length of each container that the product's objects reach from `root`, named `Class.attribute`."""
+    seen: dict[int, object] = {}
+    pending = deque([("", root)])
+    while pending:
+        name, value = pending.popleft()
+        if id(value) in seen or isinstance(value, str | bytes | int | float | type):
+            continue
+        seen[id(value)] = value
+        kinds = type(value).__mro__
+        if isinstance(value, Mapping | list | tuple | set | frozenset | deque):
+            yield name, len(value)
+            pending.extend((name, item) for item in (value.values() if isinstance(value, Mapping) else value))
+        elif isinstance(value, np.ndarray | array | bytearray):
+            yield name, len(value)
+        if kind := next((one for one in kinds if one.__module__.startswith("raftsched.")), None):
+            slots = [slot for one in kinds for slot in getattr(one, "__slots__", ())]
+            for attribute in (*getattr(value, "__dict__", ()), *slots):
+                pending.append((f"{kind.__name__}.{attribute}", getattr(value, attribute, None)))
