@@ -287,6 +287,7 @@ class Catalog(ProfileCache):
     def remove_name(self, kind: int, number: int, value: bytes) -> None:
         self._writer.delete(self._tables.interned, *keys.interned_each(kind, [value]))
         self._writer.delete(self._tables.interned, keys.interned_text(kind, number))
+        self._lane_namespaces.pop((kind, number), None)
         if kind == keys.QUEUE:
             self._writer.delete(self._tables.meta, meta_keys.meta_sole_lane(number))
             self._queue_names.pop(number, None)

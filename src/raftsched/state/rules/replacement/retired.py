@@ -5,10 +5,11 @@ store/jobs/retirement_flags.py defines the flag's values, and reads it.
 
 from collections.abc import Iterable
 
+from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
-from raftsched.store.jobs import retirement_flags
+from raftsched.store.jobs import job_table, retirement_flags
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
 
 
@@ -17,6 +18,9 @@ def set_flag(context: ApplyContext, job_key: bytes, value: bytes, successor: byt
 
     If the key of a successor (the job that replaces it) is given, links the two jobs in both directions.
     """
+    # A job points back to only one predecessor, so any others still name it after its deletion.
+    if successor and context.level >= levels.LEVEL_4 and job_table.get(context.writer, successor) is None:
+        successor = b""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETIREMENT), value + successor)
     if successor:
         context.writer.put(context.tables.extras, keys.extra(successor, keys.EXTRA_PREDECESSOR), job_key)
