@@ -1,6 +1,7 @@
-"""The ten rules that a trial checks.
+"""The rules that a trial checks.
 
-`comparison.py` finds violations that leave a job in a wrong state, and this module finds the rest.
+`comparison.py` finds violations that leave a job in a wrong state, and this module finds the rest, except for those
+of rule 11 (tests/unit/state/support/remains.py).
 """
 
 from collections import Counter

@@ -4,7 +4,9 @@ from collections import Counter
 
 import pytest
 
+from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping import pausing
+from raftsched.state.scheduler.queues import Queues
 from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.operations import OPERATIONS
@@ -16,7 +18,7 @@ SEEDS = (*range(1, 7), 10, 17, 18, 22, 68)
 FIRST_MUTANT_SEED = 3
 
 
-def test_the_ten_rules_hold_while_every_operation_is_drawn() -> None:
+def test_the_rules_hold_while_every_operation_is_drawn() -> None:
     made: Counter[str] = Counter()
     for seed in SEEDS:
         outcome = trial.run(seed)
@@ -31,3 +33,11 @@ def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.Monke
     assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
     assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))
     assert all(step in str(fault) for step in fault.steps)
+
+
+def test_leaks_in_the_store_and_in_memory_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(removal, "_remove_prefixed", lambda *_: None)
+    monkeypatch.setattr(Queues, "forget", lambda *_: None)
+    text = trial.run(1).faults[11].text
+    assert "'payloads'" in text
+    assert "'Queues._rates'" in text

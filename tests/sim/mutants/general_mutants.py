@@ -335,4 +335,12 @@ GENERAL_MUTANTS = (
         "ms early",
         (),
     ),
+    Mutant(
+        "remembers removed queues",
+        "the statistics of a removed queue are dropped",
+        lambda: mock.patch("raftsched.state.scheduler.queues.Queues.forget"),
+        "Queues._rates",
+        (),
+        fault_s=10.0,
+    ),
 )

@@ -32,8 +32,24 @@ from raftsched.store.jobs import declarations
 from raftsched.v1 import access_pb2
 from tests.unit.state.support.machines import Node
 
-# What may be larger than in a new cluster: patterns of names, and by how much at most.
-MAY_REMAIN: dict[str, float] = {}
+# What may be larger than in a new cluster: the reasons, each with patterns for the names of `_sizes`.
+MAY_REMAIN = {
+    "id counters and totals": "meta:backfills meta:interned meta:removed_executions meta:shared_attempts alerts:[ni]",
+    "single rows about the cluster": (
+        "meta:access_mode meta:lanes_by_namespace meta:*_of_level_ meta:leader_started meta:membership "
+        "meta:announced_member meta:retired_names meta:rewind meta:shard_owners"
+    ),
+    "single rows of background work": "meta:compacted meta:reclaim_aside meta:reclaimed_until meta:retention",
+    "logs with a size limit": "feed bulk_actions alerts:x",
+    "windows of time, where new entries evict old ones": (
+        "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
+    ),
+    "a revoked token must never work again": "meta:revoked_token",
+    "caches of a bounded size": "GroupWriter._cached IdCache.* Queues.latest_count Store.shared",
+    "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
+}
+# In these tables, each kind of row is counted apart. The pattern finds the kind at the start of the key.
+_KIND_OF_ROW = {"meta": rb"[a-z_]*", "alerts": rb"."}
 _MOST_ROUNDS = 5_000
 
 
@@ -47,11 +63,12 @@ def check(machine: Machine, *, deletes: bool) -> dict[str, int]:
     ending.pass_retention()
     ending.delete_resources()
     ending.pass_retention()
-    return {name: size for name, size in (_sizes(ending) - _sizes_when_new()).items() if size > _allowance(name)}
+    return dict(_sizes(ending) - _sizes_when_new())
 
 
-def _allowance(name: str) -> float:
-    return next((most for pattern, most in MAY_REMAIN.items() if fnmatchcase(name, pattern)), 0)
+@cache
+def _may_remain(name: str) -> bool:
+    return any(fnmatchcase(name, pattern) for patterns in MAY_REMAIN.values() for pattern in patterns.split())
 
 
 class _Ending(Node):
@@ -90,6 +107,8 @@ class _Ending(Node):
             self._must(command_pb2.ResumeQueue(queue=queue))
         for rule in [*self.machine.alerts.rules.values()]:
             self._must(alerting_pb2.DeleteAlertRule(namespace=rule.message.namespace, name=rule.message.name))
+        alarms = [alarm.id for alarm in self.machine.alerts.alarms.values()]
+        self._must(alerting_pb2.ReportAlerts(seen_index=self.machine.applied_index, seen_term=1, resolved=alarms))
         for name in [*self.machine.alerts.channels]:
             self._must(alerting_pb2.DeleteAlertChannel(name=name))
         self._must(grants_pb2.SetAccessMode(mode=access_pb2.ACCESS_MODE_OPEN))
@@ -107,6 +126,7 @@ class _Ending(Node):
         self.advance(RETENTION_AGE_MAX_MS + DAY_MS)
         ports = {"machine": self.machine, "submit": self._submit, "clock": self}
         self._settle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
+        assert not self.machine.schedules_to_extend(self.now_ms)
 
     def monotonic(self) -> float:
         return self._monotonic_s
@@ -125,6 +145,8 @@ class _Ending(Node):
             for loop in loops:
                 loop.step(self._monotonic_s)
             if self.machine.applied_index == index:
+                # The empty entry replaces the effects of the last command.
+                self.batch()
                 self.machine.commit()
                 return
         last = command_pb2.Command.FromString(command_pb2.Entry.FromString(self.entries[-1]).commands[0])
@@ -147,13 +169,14 @@ def _sizes_when_new() -> Counter[str]:
 
 
 def _sizes(node: Node) -> Counter[str]:
-    """Counts the rows of each table, those of `meta` by the word that starts their key, and the items in memory."""
+    """Counts the rows in the store and the items in memory, except for what may remain."""
     sizes: Counter[str] = Counter()
     view = node.machine.view()
     for table in fields(view.tables):
         for key in view.cursor(getattr(view.tables, table.name)).iternext(values=False):
-            word = re.match(rb"[a-z_]*", key)[0].decode()
-            sizes[f"meta {word}" if table.name == "meta" else f"table {table.name}"] += 1
+            kind = _KIND_OF_ROW.get(table.name)
+            name = f"{table.name}:{re.match(kind, key)[0].decode()}" if kind else table.name
+            sizes[name] += not _may_remain(name)
     for name, size in _containers(node.machine):
         sizes[name] += size
     return sizes
@@ -168,6 +191,8 @@ def _containers(root: object) -> Iterator[tuple[str, int]]:
         if id(value) in seen or isinstance(value, str | bytes | int | float | type):
             continue
         seen[id(value)] = value
+        if _may_remain(name):
+            continue
         kinds = type(value).__mro__
         if isinstance(value, Mapping | list | tuple | set | frozenset | deque):
             yield name, len(value)
