@@ -138,7 +138,7 @@ DELETION = 4
 BACKFILL = 5
 CANCELLED = 6
 # CANCELLATION: (when its next step is due, job, 0) -> empty at first, then the next execution to check u64 and, during
-# the first pass, the newest leased execution u64. From level 4 on; see state/rules/stopping/cancelled_backlog.py.
+# the first pass, the newest leased execution u64. From level 4 on; see state/commands/cancelled_backlog.py.
 CANCELLATION = 9
 
 

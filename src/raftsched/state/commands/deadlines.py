@@ -12,7 +12,7 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
-from raftsched.state.commands import delete, restamp, schedules, sessions
+from raftsched.state.commands import cancelled_backlog, delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
@@ -29,7 +29,6 @@ from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
 from raftsched.state.rules.row_budget import Budget
-from raftsched.state.rules.stopping import cancelled_backlog
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2

@@ -3,13 +3,12 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands import pause_migration, restamp, sweep, verify
+from raftsched.state.commands import cancelled_backlog, pause_migration, restamp, sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
 from raftsched.state.rules.executions import indexing, readiness
 from raftsched.state.rules.metrics import stored_counts
-from raftsched.state.rules.stopping import cancelled_backlog
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level

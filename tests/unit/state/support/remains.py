@@ -82,14 +82,14 @@ class _Ending(Node):
     def end_jobs(self, *, deletes: bool) -> None:
         for session in [*self.machine.sessions]:
             self._must(command_pb2.CloseSession(session=session))
-        self._settle()
+        self._run_until_idle()
         # Downstream jobs come first, because the end of an upstream may start them.
         for job in sorted(self._jobs(), reverse=True):
             if deletes:
                 self._must(command_pb2.DeleteJob(job=job))
             else:
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
-        self._settle()
+        self._run_until_idle()
         for key, _ in self.table("dead_letters") if not deletes else ():
             self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
 
@@ -114,7 +114,7 @@ class _Ending(Node):
         self._must(grants_pb2.SetAccessMode(mode=access_pb2.ACCESS_MODE_OPEN))
         for name in self.machine.access.by_name:
             self._must(grants_pb2.RevokeGrant(name=name))
-        self._settle()
+        self._run_until_idle()
         # The name of a declared one-off that has run is remembered until it is pruned.
         for key, value in self.table("declared"):
             if key.startswith(b"D") and (declared := command_pb2.Declaration.FromString(value)).has_run:
@@ -122,10 +122,10 @@ class _Ending(Node):
                 self._must(command_pb2.Ensure(declaration=declared, guard=guard, prunes=True))
 
     def pass_retention(self) -> None:
-        self._settle()
+        self._run_until_idle()
         self.advance(RETENTION_AGE_MAX_MS + DAY_MS)
         ports = {"machine": self.machine, "submit": self._submit, "clock": self}
-        self._settle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
+        self._run_until_idle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
         assert not self.machine.schedules_to_extend(self.now_ms)
 
     def monotonic(self) -> float:
@@ -134,7 +134,7 @@ class _Ending(Node):
     def _jobs(self) -> dict[int, rows.JobRow]:
         return {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
 
-    def _settle(self, *loops: ReclaimLoop | SweepLoop) -> None:
+    def _run_until_idle(self, *loops: ReclaimLoop | SweepLoop) -> None:
         """Runs the timers and the loops until they propose nothing more."""
         self.batch()
         for _ in range(_MOST_ROUNDS):

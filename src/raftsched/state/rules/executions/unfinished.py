@@ -16,7 +16,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.writer import has_at_least
 
 # The most executions of one job that one command reads. If a cancelled job has older unfinished executions, they are
-# cancelled by later commands (stopping/cancelled_backlog.py).
+# cancelled by later commands (commands/cancelled_backlog.py).
 MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 
 # An execution's key and row.

@@ -5,9 +5,9 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import HOUR_MS
+from raftsched.state.commands import cancelled_backlog
 from raftsched.state.results import JobCancelled
 from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.stopping import cancelled_backlog
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node, cancel_command, minutely
