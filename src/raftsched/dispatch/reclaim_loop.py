@@ -1,6 +1,8 @@
 """The leader's background loop for retention: proposes Reclaim, slowly enough not to delay other work.
 
-A pass over all tables takes many Reclaim steps, and begins only when the oldest rows show that something has expired.
+It proposes only while something is due. Levels 1 to 3 have no expiry index, and search in passes over all tables, whose
+steps come more slowly while they find nothing.
+
 Retention never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs
 on the core thread.
 """
@@ -26,6 +28,11 @@ SCANNING_WAIT_S = 0.25
 # threshold is half of LIMIT, because a step also scans rows that it keeps.
 MANY_REMOVED = LIMIT // 2
 LEAST_WAIT_S = 0.005
+# Steps also speed up when the expiry index lags by more than this. Until then, counting the executions of many jobs
+# yields to the burst of work that has caused it.
+MOST_LAG_MS = 30_000
+# Removals are logged at most this often.
+LOG_EVERY_S = 60.0
 # The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
 PASS_WAIT_S = 10.0
 # The pause after a check that found nothing expired.
@@ -58,6 +65,8 @@ class ReclaimLoop:
         # The current pause between two passes.
         self._pass_wait_s = PASS_WAIT_S
         self._removed_in_pass = 0
+        # The removed rows that have not been logged yet, and the monotonic time from which they may be.
+        self._unlogged_rows, self._log_at_s = 0, 0.0
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
         self._is_over_quota = False
 
@@ -67,11 +76,15 @@ class ReclaimLoop:
         Returns the seconds until the next call, or None to wait for the result.
         """
         self._watch_dead_letters()
+        if self._unlogged_rows and now_s >= self._log_at_s:
+            logger.info("retention removed expired rows", extra={"rows": self._unlogged_rows})
+            self._unlogged_rows, self._log_at_s = 0, now_s + LOG_EVERY_S
         if self._in_flight:
             return None
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
-        if not self._machine.reclaim_is_due(self._settings, self._machine.now_ms):
+        # The replicated clock stands still while the cluster is idle.
+        if not self._machine.reclaim_is_due(self._settings, max(self._clock.wall_ms(), self._machine.now_ms)):
             self._not_before_s = now_s + IDLE_WAIT_S
             return IDLE_WAIT_S
         self._in_flight = True
@@ -93,16 +106,18 @@ class ReclaimLoop:
     def _wait_s(self, result: Result) -> float:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
-        self._removed_in_pass += result.removed
-        if result.removed > MANY_REMOVED:
+        self._unlogged_rows += result.removed
+        if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:
             self._removing_wait_s = min(self._removing_wait_s * 2, REMOVING_WAIT_S)
+        if result.lag_ms is not None:
+            return IDLE_WAIT_S if result.done else self._removing_wait_s
+        self._removed_in_pass += result.removed
         if not result.done:
             return self._removing_wait_s if result.removed else SCANNING_WAIT_S
         if self._removed_in_pass:
             self._pass_wait_s = PASS_WAIT_S
-            logger.info("retention removed expired rows", extra={"rows": self._removed_in_pass})
         else:
             self._pass_wait_s = min(2 * self._pass_wait_s, LONGEST_PASS_WAIT_S)
         self._removed_in_pass = 0

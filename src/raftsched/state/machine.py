@@ -24,11 +24,11 @@ from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.commands import announce, deadlines, pause_migration, retention, sweep, workflow_operations
+from raftsched.state.commands import announce, deadlines, pause_migration, sweep, workflow_operations
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
-from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of
+from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED, function_of, reclaim_is_due
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.job_metrics import JobMetrics
@@ -436,7 +436,7 @@ class Machine:
 
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
         """Whether a cheap check suggests that the Reclaim command would find expired rows."""
-        return retention.is_due(self._context, settings, now_ms)
+        return reclaim_is_due(self._context, settings, now_ms)
 
     def unverified_since_ms(self) -> int:
         """Returns when the last verification began, in which all nodes hash their whole state for comparison.

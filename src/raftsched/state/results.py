@@ -210,11 +210,13 @@ class Reclaimed:
     """The result of one step of Reclaim, which deletes expired executions and jobs, or of Sweep.
 
     `removed` counts the rows removed, without the rows that belong to them, such as payloads. `done` says whether the
-    step completed a pass over the store.
+    step completed a pass over the store, or left nothing that is due. `lag_ms` is how long the oldest check of the
+    expiry index has been due; it is None for a step of a pass.
     """
 
     removed: int
     done: bool
+    lag_ms: int | None = None
 
 
 class KeyClaimed(NamedTuple):

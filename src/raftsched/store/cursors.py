@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 
 import lmdb
@@ -40,3 +41,18 @@ def find_among(cursor: lmdb.Cursor[bytes], prefix: bytes, wanted: Sequence[bytes
     if not wanted or not cursor.set_range(prefix + min(wanted)) or cursor.key() > prefix + max(wanted):
         return {}
     return {key: cursor.value() for key in wanted if cursor.set_key(prefix + key)}
+
+
+def ids_with_rows(cursor: lmdb.Cursor[bytes], prefix: bytes, ids: Sequence[int]) -> Iterator[int]:
+    """Yields, in ascending order, those of the ids for which some key starts with `prefix` and the id.
+
+    Each seek skips all ids before the row that it finds, so a sparse table takes few seeks.
+    """
+    ordered, at = sorted(ids), 0
+    while at < len(ordered) and cursor.set_range(prefix + keys.pack_id(ordered[at])):
+        if not cursor.key().startswith(prefix):
+            return
+        found = keys.unpack_id(cursor.key()[len(prefix) : len(prefix) + keys.ID_BYTES])
+        at = bisect_right(ordered, found)
+        if ordered[at - 1] == found:
+            yield found

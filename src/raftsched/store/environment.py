@@ -132,6 +132,7 @@ class Tables:
     job_heads: lmdb._Database
     ready_blocks: lmdb._Database
     ready_cursors: lmdb._Database
+    expiry: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

@@ -132,7 +132,7 @@ RUN_TIMEOUT = 2
 # BACKFILL: (when its next step is due, backfill, 0) -> empty
 # DELETION: (when the job was deleted, job, 0) -> the newest of the job's executions that is left to remove u64
 # CANCELLED: (when the job was cancelled, job, 0) -> empty. Retention usually removes a job with its last execution;
-# this row lets it find a job that has none.
+# this row lets it find a job that has none. Only levels 1 to 3 write it.
 START_DEADLINE = 3
 DELETION = 4
 BACKFILL = 5
@@ -245,8 +245,9 @@ EXTRA_READERS = 16
 EXTRA_RETIREMENT = 17
 EXTRA_PREDECESSOR = 18
 EXTRA_COMPLETED_PAUSE = 19
+EXTRA_UPSTREAM_FAILED = 20
 # The highest kind of extra.
-EXTRA_LAST = 19
+EXTRA_LAST = 20
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

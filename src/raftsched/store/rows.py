@@ -131,7 +131,7 @@ WORKFLOW = struct.Struct(">II")
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")
 
-# meta: META_RECLAIM, META_RECLAIM_ASIDE -> phase u8 (state/commands/retention.py), then the key at which it resumes
+# meta: META_RECLAIM, META_RECLAIM_ASIDE, META_REINDEXING -> phase u8, then the key at which the scan resumes
 RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 # meta: META_RETENTION -> the shortest age in ms u64 (0: none), whether any profile limits the number of executions u8
 RETENTION = struct.Struct(">QB")
@@ -164,6 +164,8 @@ RETENTION = struct.Struct(">QB")
 #   moves such a job back too.
 # * EXTRA_PASSED: before retention removes an execution, it checks that no older one of the job is unfinished. If that
 #   takes several passes, this has the execution to remove u64, and the older execution u64 at which the check resumes.
+#   Only levels 1 to 3 write it.
+# * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

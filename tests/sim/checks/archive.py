@@ -12,7 +12,7 @@ from raftsched.store.jobs import job_table
 from raftsched.v1 import execution_pb2
 from tests.sim.world.timeline import Violation
 
-_CLOSED = (rows.JOB_FIRED, rows.JOB_CANCELLED)
+_CLOSED = (rows.JOB_FIRED, rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED)
 _OVER = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 

@@ -15,13 +15,14 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
-from raftsched.state.commands import acknowledge, cancel, dedup, retention, table, update
+from raftsched.state.commands import acknowledge, cancel, dedup, table, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules.dependencies import new_edges
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions import reports
 from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.retention import expired_executions
 from raftsched.state.scheduler import limits
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.dependency_rows import Ended
@@ -269,7 +270,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "removes unfinished executions",
         "retention's check of the state removed",
-        lambda: mock.patch.object(retention, "is_finished", return_value=True),
+        lambda: mock.patch.multiple(expired_executions, IS_TERMINAL=range(256), is_finished=lambda _row: True),
         "and was removed",
         (),
         retention=RetentionSettings(age_ms=1_000),
@@ -277,7 +278,7 @@ GENERAL_MUTANTS = (
     Mutant(
         "removes recent executions",
         "retention's check of the age removed",
-        lambda: mock.patch.object(retention, "_end_ms", return_value=0),
+        lambda: mock.patch.object(expired_executions, "end_ms", return_value=0),
         "and it was removed",
         (),
         retention=RetentionSettings(age_ms=30_000),

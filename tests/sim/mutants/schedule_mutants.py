@@ -10,7 +10,7 @@ from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.tick_search import TickSearch
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import restamp, retention, update
+from raftsched.state.commands import restamp, update
 from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import fire
 from raftsched.state.memory import profiles, tick_versions
@@ -19,6 +19,7 @@ from raftsched.state.rules.dependencies import instances
 from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
+from raftsched.state.rules.retention import expired_executions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.earlier import due_rows
 from raftsched.store.earlier.due_rows import Taken
@@ -193,7 +194,7 @@ SCHEDULE_MUTANTS = (
     Mutant(
         "removes dead letters",
         "retention's check whether a dead letter was replayed removed",
-        _patched(retention, "is_finished", _is_terminal),
+        _patched(expired_executions, "is_finished", _is_terminal),
         "waits for its replay, and was removed",
         (),
         fault_s=30.0,

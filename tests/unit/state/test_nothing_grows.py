@@ -30,7 +30,6 @@ SIZE = 30
 MAY_GROW = {
     "put_grant": "copies the grants in memory, of which there are at most GRANTS_MAX",
     "proposed sweep": "scans all references after one was dropped, in bounded steps, and then pauses",
-    "proposed reclaim": "searches the history for executions with a retention of their own, in bounded steps",
     "node.alerts.job_watch": "checks each job under a timed alert rule once in each term, in bounded steps",
 }
 # Loops look for new work after each entry. They may read this many rows for each further entry of the larger store.

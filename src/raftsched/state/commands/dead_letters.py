@@ -11,6 +11,7 @@ from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.metrics import stored_counts
@@ -155,3 +156,4 @@ def _resolve(
     entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(execution_key))
     context.writer.delete(context.tables.dead_letters, entry)
     stored_counts.count_dead_letter(context, entry, -1)
+    expiry.on_run_ended(context, old.job, old.scheduled_for_ms)

@@ -14,6 +14,7 @@ from raftsched.internal.v1 import grants_pb2
 from raftsched.model import grant_changes, grants, levels
 from raftsched.model.alerts import to_timestamp
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken
+from raftsched.model.limits import DAY_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store import keys
@@ -21,6 +22,8 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import access_pb2
 
 _SECOND_CALL_WITHIN_MS = 30_000
+# How long a grant stays after its expiry, so that its user and the admins can see why it has stopped working.
+KEPT_MS = 30 * DAY_MS
 
 
 def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done:
@@ -42,7 +45,8 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         is_current = access.by_name[owner].token_sha256 == token
         what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
         raise InvalidField(f"is the hash of {what}; make a new token", field="token_sha256")
-    if old is None and len(access.by_name) >= grants.GRANTS_MAX:
+    is_full = old is None and len(access.by_name) >= grants.GRANTS_MAX
+    if is_full and (context.level < levels.LEVEL_4 or not forget_expired(context, context.now_ms, 1)):
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     command.grant.create_time.FromMilliseconds(context.now_ms)
     if context.level < levels.LEVEL_4:
@@ -95,6 +99,17 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
         context.writer.put(context.tables.meta, meta_keys.META_ACCESS_MODE, bytes((command.mode,)))
         context.access = replace(context.access, mode=command.mode)
     return Done()
+
+
+def forget_expired(context: ApplyContext, until_ms: int, limit: int) -> int:
+    """Deletes up to `limit` grants that had expired by this time, and returns their number."""
+    if names := context.access.removable(until_ms)[:limit]:
+        context.writer.delete_many(context.tables.meta, [*map(_key, names)])
+        by_name = dict(context.access.by_name)
+        for name in names:
+            del by_name[name]
+        context.access = replace(context.access, by_name=by_name)
+    return len(names)
 
 
 def _check(command: grants_pb2.PutGrant) -> None:

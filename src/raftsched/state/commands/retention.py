@@ -1,484 +1,206 @@
-"""Applies Reclaim, which enforces retention by removing expired rows in bounded steps.
-
-A pass scans four tables in order: executions, ranges of skipped ticks, ended worker sessions, and cancelled jobs
-without executions. Its position is stored, so each command continues where the previous one stopped, under any leader.
-Each command also expires dedup keys, idempotency keys and audit records.
+"""Applies Reclaim, which enforces retention by removing expired rows in bounded steps. From level 4 on.
 
 Retention is a maximum age, a maximum number of executions for each job, or both. The cluster has a default, which a job
-may override. A dead letter is never removed until it is replayed or discarded. Operators are warned instead when there
-are too many.
+may override. Reclaim reads only what is due, from three sources. Each has its own budget, so none can starve another:
+
+* The checks of the expiry index (rules/expiry.py).
+* A cursor over execution ids, which ascend with time. It examines each execution once, at the default age. Most
+  executions therefore never need a row in the index.
+* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records and grants.
 """
 
-from __future__ import annotations
-
-from collections.abc import Sequence
-from dataclasses import dataclass
-from enum import IntEnum
+from collections.abc import Callable, Iterator
+from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.errors import InvalidField
-from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
-from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import dedup
+from raftsched.state.commands import dedup, grants
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules import audit
-from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
-from raftsched.state.rules.executions.gaps import Gaps
-from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules import audit, expiry
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import idempotency_keys
-from raftsched.state.rules.retention.max_executions import CutoffFinder, stored_cutoff
-from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
-from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
-from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
+from raftsched.state.rules.retention import expired_executions, reindexing
+from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of
+from raftsched.state.rules.retention.expired_jobs import JobExaminer
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.table import beyond_gap
 from raftsched.store.meta import meta_keys
+from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Check, Timing
 
-# The most rows that one command scans. More would delay the commands behind it in the log.
+# The largest budget, in rows. More would delay the commands behind this one in the log.
 MAX_ROWS = 5_000
-# While a pass is scanning executions, the other tables get the command's limit divided by this number.
-_OTHER_TABLES_DIVISOR = 10
-_DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
-# The states of dependent jobs. Such a job has no schedule, but may run once for each tick of its upstreams.
-_DEPENDENT_STATES = (rows.JOB_BLOCKED, rows.JOB_BLOCKED_PAUSED, rows.JOB_UPSTREAM_FAILED)
-# The most consecutive retained executions, such as dead letters, that one check steps over; see `_must_wait`.
-_MAX_STEPPED_OVER = 1_000
-# The minimum retention of the skipped ticks of a job with downstreams. A downstream reads such a record only when
-# another of its upstreams finishes the same tick, which may be much later.
-UPSTREAM_SKIPS_KEPT_MS = 7 * DAY_MS
-
-
-class _Phase(IntEnum):
-    """The tables that a pass scans, in this order."""
-
-    EXECUTIONS = 0
-    SKIPPED = 1
-    SESSIONS = 2
-    JOBS = 3
-
-
-@dataclass(frozen=True, slots=True)
-class _Defaults:
-    """The default retention, for jobs that set none: a maximum age and number of executions. 0 means no limit."""
-
-    age_ms: int
-    executions: int
-
-
-@dataclass(frozen=True, slots=True)
-class _Step:
-    """The outcome of scanning part of a table: the counts of rows, and the key to resume at (None at the end)."""
-
-    scanned: int
-    removed: int
-    following: bytes | None
-    # The last key scanned. Only the scan of executions sets it; b"" if that scan found no rows.
-    last: bytes = b""
 
 
 def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclaimed:
-    """Scans about `limit` rows and removes the expired ones. Raises InvalidField."""
-    for name in ("age_ms", "request_id_age_ms"):
-        if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
-            raise InvalidField(f"must be 0–{RETENTION_AGE_MAX_MS:,} ms", field=name)
-    limit = min(command.limit, MAX_ROWS)
-    defaults = _Defaults(command.age_ms, command.executions)
+    """Examines about `limit` due rows of each source, and removes the expired ones. Raises InvalidField."""
+    defaults, limit = defaults_of(command), max(1, min(command.limit, MAX_ROWS))
+    _adopt_max_executions(context, defaults.executions)
+    removed = forget_keys(context, command, limit)
+    removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
+    # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
+    # ticks that have run.
+    if not context.rewind.phase:
+        removed += _Step(context, defaults, limit).run()
+    # Removed jobs leave work in the dependency queue, which may add checks for their downstreams.
+    has_more = is_due(context, command, context.now_ms) or (removed > 0 and not context.graph.is_empty)
+    due_ms, _ = _first_check(context, defaults.age_ms, context.now_ms) or (context.now_ms, b"")
+    return Reclaimed(removed, done=not has_more, lag_ms=context.now_ms - due_ms)
+
+
+def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
+    """Whether Reclaim has work. It reads only the first row of each source."""
+    if settings.executions != expiry.default_max_executions(context) or has_old_keys(context, settings, now_ms):
+        return True
+    if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
+        return True
+    return not context.rewind.phase and (
+        reindexing.is_in_progress(context)
+        or _first_check(context, settings.age_ms, now_ms) is not None
+        or next(_at_default_age(context, settings.age_ms, now_ms), None) is not None
+    )
+
+
+def forget_keys(context: ApplyContext, command: command_pb2.Reclaim, limit: int) -> int:
+    """Removes about `limit` expired keys and audit records, and returns their number."""
     removed = dedup.forget_expired(context, limit)
     if command.request_id_age_ms:
         before_ms = context.now_ms - command.request_id_age_ms
         removed += idempotency_keys.forget_old(context, before_ms, max(0, limit - removed))
     removed += ran_ahead.forget_old(context, max(0, limit - removed))
-    removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
-    # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
-    # ticks that have run.
-    left = 0 if context.rewind.phase else limit - removed
-    if defaults.age_ms and left > 0:
-        step = _remove_old(context, defaults, left)
-        removed += step.removed
-        left -= step.scanned if step.last else 0
-    phase, start = _position(context, meta_keys.META_RECLAIM, _Phase.EXECUTIONS)
-    if phase == _Phase.EXECUTIONS and (start or left <= 0) and not context.rewind.phase:
-        removed += _scan_other_tables(context, defaults, max(1, limit // _OTHER_TABLES_DIVISOR))
-    while left > 0:
-        step = _SCANS[phase](context, defaults, start, left)
-        removed += step.removed
-        left -= step.scanned
-        if step.following is not None:
-            _save_position(context, meta_keys.META_RECLAIM, phase, step.following)
-            return Reclaimed(removed, done=False)
-        if phase == _Phase.JOBS:
-            context.writer.delete(context.tables.meta, meta_keys.META_RECLAIM)
-            return Reclaimed(removed, done=True)
-        phase, start = _Phase(phase + 1), b""
-    _save_position(context, meta_keys.META_RECLAIM, phase, start)
-    return Reclaimed(removed, done=False)
+    return removed + audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
 
 
-def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
-    """Whether a pass is in progress, or the oldest row of some table suggests that one is needed."""
-    if context.writer.get(context.tables.meta, meta_keys.META_RECLAIM) is not None:
-        return True
-    if audit.has_old(context, settings.audit_age_ms, settings.audit_records):
-        return True
-    expiry_ms = dedup.next_expiry_ms(context)
-    if expiry_ms is not None and expiry_ms < now_ms:
-        return True
-    if settings.request_id_age_ms:
-        oldest_ms = idempotency_keys.oldest_ms(context)
-        if oldest_ms is not None and oldest_ms < now_ms - settings.request_id_age_ms:
-            return True
-    defaults = _Defaults(settings.age_ms, settings.executions)
-    oldest_key, oldest = next(context.executions.scan(), (b"", b""))
-    if oldest and _corrected_ms(context, oldest_key, keys.unpack_id(oldest[_FIRED])) <= _horizon_ms(
-        context, defaults, now_ms
-    ):
-        return True
-    age_ms = _least_age_ms(context, defaults)
-    if age_ms and _old_cancelled(context, now_ms - age_ms, b"", 1):
-        return True
-    cursor = context.writer.cursor(context.tables.skipped)
-    if age_ms and cursor.first():
-        return rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms + age_ms <= now_ms
-    cursor = context.writer.cursor(context.tables.sessions)
-    return bool(age_ms and cursor.first() and _is_old_session(cursor.value(), now_ms - age_ms))
-
-
-def _position(context: ApplyContext, meta_key: bytes, first: _Phase) -> tuple[_Phase, bytes]:
-    value = context.writer.get(context.tables.meta, meta_key)
-    return (_Phase(value[rows.RECLAIM_PHASE]), value[rows.RECLAIM_KEY]) if value is not None else (first, b"")
-
-
-def _save_position(context: ApplyContext, meta_key: bytes, phase: _Phase, key: bytes) -> None:
-    context.writer.put(context.tables.meta, meta_key, bytes((phase,)) + key)
-
-
-def _scan_other_tables(context: ApplyContext, defaults: _Defaults, limit: int) -> int:
-    """Scans the tables other than executions in rotation, and returns the number of rows removed.
-
-    These tables cannot wait until the pass reaches them. If any retention is by number, or shorter than the default
-    age, the pass also scans recent executions, which may take days or never end.
-    """
-    phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
-    step = _SCANS[phase](context, defaults, start, limit)
-    if step.following is None:
-        phase = _Phase(phase + 1) if phase < _Phase.JOBS else _Phase.SKIPPED
-    _save_position(context, meta_keys.META_RECLAIM_ASIDE, phase, step.following or b"")
-    return step.removed
-
-
-def _least_age_ms(context: ApplyContext, defaults: _Defaults) -> int:
-    """Returns the shortest retention age, of the default and all jobs' settings; 0 if nothing expires by age."""
-    return min((age_ms for age_ms in (defaults.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
-
-
-def _horizon_ms(context: ApplyContext, defaults: _Defaults, now_ms: int) -> int:
-    """Returns the latest firing time that an expired execution can have; -1 if no execution ever expires."""
-    if defaults.executions or context.catalog.counts_executions:
-        return now_ms
-    age_ms = _least_age_ms(context, defaults)
-    return now_ms - age_ms if age_ms else -1
-
-
-# --- executions ---
-
-
-def _remove_old(context: ApplyContext, defaults: _Defaults, limit: int) -> _Step:
-    """Scans each execution once when it reaches the default retention age, from a stored position apart from the pass.
-
-    This guarantees progress. If any retention is by number, or shorter than the default age, the pass also scans recent
-    executions. It never ends if executions fire faster than it scans them, and would then never return to the old ones.
-    """
-    value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
-    start = value or keys.NO_EXECUTION
-    step = _remove_expired_executions(context, defaults, start, limit, context.now_ms - defaults.age_ms)
-    following = step.following or (keys.pack_id(keys.unpack_id(step.last) + 1) if step.last else start)
-    if following != start:
-        context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
-    return step
-
-
-def _scan_executions(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
-    return _remove_expired_executions(context, defaults, start, limit, _horizon_ms(context, defaults, context.now_ms))
-
-
-def _remove_expired_executions(
-    context: ApplyContext, defaults: _Defaults, start: bytes, limit: int, horizon_ms: int
-) -> _Step:
-    """Scans up to `limit` executions from the key `start` on, and removes those that have expired.
-
-    Ids ascend with firing time, so the scan ends at the first execution that fired after `horizon_ms`. A fired one-off
-    job or a cancelled job is removed together with its newest execution.
-    """
-    execution_keys: list[bytes] = []
-    execution_rows: list[bytes] = []
-    following = None
-    for execution_key, execution_row in context.executions.scan(start):
-        fired_ms = keys.unpack_id(execution_row[_FIRED])
-        if fired_ms > horizon_ms and _corrected_ms(context, execution_key, fired_ms) > horizon_ms:
-            break
-        if len(execution_keys) == limit:
-            following = execution_key
-            break
-        execution_keys.append(execution_key)
-        execution_rows.append(execution_row)
-    jobs = dict(
-        job_table.get_many(
-            context.writer, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
-        )
+def has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
+    """Whether a key or an audit record has expired."""
+    expiry_ms, oldest_ms = dedup.next_expiry_ms(context), idempotency_keys.oldest_ms(context)
+    return (
+        (expiry_ms is not None and expiry_ms < now_ms)
+        or (oldest_ms is not None and 0 < settings.request_id_age_ms < now_ms - oldest_ms)
+        or audit.has_old(context, settings.audit_age_ms, settings.audit_records, now_ms)
     )
-    stored_cutoff = CutoffFinder(context, 2 * limit)
-    gone: dict[bytes, bytes] = {}
-    gaps, readers = Gaps(context), ResultReaders(context, 2 * limit)
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
-        if job_row is None:
-            # The job is deleted, and delete.py removes its history.
-            continue
-        if not is_finished(execution_row) or not _is_expired(
-            context, defaults, stored_cutoff, execution_key, execution_row, job_row
-        ):
-            if stored_cutoff.is_spent:
-                # Retention by number must count the job's newest executions, and this command has read as many as it
-                # may. The next command resumes here.
-                following = execution_key
-                break
-            continue
-        if readers.need(execution_key, execution_row):
-            if readers.is_spent:
-                following = execution_key
-                break
-        elif not _must_wait(context, execution_key, execution_row, job_row, gaps, readers):
-            gone[execution_key] = execution_row
-            gaps.remove(execution_key, execution_row)
-    if gone:
-        gaps.write()
-        remove_executions(context, list(gone), list(gone.values()))
-        over = {}
-        for execution_key, execution_row in gone.items():
-            job_key = execution_row[rows.EXECUTION_JOB]
-            job_row = jobs[job_key]
-            if _is_closed(job_row) and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
-                over[job_key] = job_row
-        remove_closed_jobs(context, over, gone)
-    return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
 
 
-def _is_expired(
-    context: ApplyContext,
-    defaults: _Defaults,
-    stored_cutoff: CutoffFinder,
-    execution_key: bytes,
-    execution_row: bytes,
-    job_row: bytes,
-) -> bool:
-    """Whether the execution is older than its job's retention age, or not among the newest N that the job keeps."""
-    # The job's current retention counts, not the one that this execution was fired with.
-    settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    age_ms = settings.retention_age_ms or defaults.age_ms
-    if age_ms and _end_ms(context, execution_key, execution_row) + age_ms <= context.now_ms:
-        return True
-    keep = settings.retention_executions or defaults.executions
-    if not keep:
-        return False
-    newest = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
-    return keys.unpack_id(execution_key) < stored_cutoff.of(execution_row[rows.EXECUTION_JOB], newest, keep)
+def _adopt_max_executions(context: ApplyContext, default: int) -> None:
+    """Stores the leader's default, because the commands that end executions must know whether to add checks."""
+    if default != expiry.default_max_executions(context):
+        context.writer.put(context.tables.meta, meta_keys.META_MAX_EXECUTIONS, keys.pack_id(default))
+        if default:
+            reindexing.begin(context)
 
 
-def _corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
-    """Caps the time of an execution from before a clock rewind at the time that the clock was set back to.
-
-    Otherwise a timestamp in the future would stop the scan, and block the removal of all later executions.
-    """
-    rewind = context.rewind
-    return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
-
-
-def _end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
-    """Returns the time from which the execution's age counts: its end, as the worker reported it.
-
-    The time is clamped, so that it is neither in the future nor before the execution's firing or lease.
-    """
-    fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
-    if keys.unpack_id(execution_key) <= context.rewind.last_execution:
-        times_ms = (fired_ms, leased_ms, ended_ms)
-        return max(context.rewind.to_ms if time_ms > context.now_ms else time_ms for time_ms in times_ms)
-    return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
+def _first_check(context: ApplyContext, age_ms: int, now_ms: int) -> tuple[int, bytes] | None:
+    """Returns the due time and the key of the check that has been due longest; None if none is due."""
+    cursor, found = context.writer.cursor(context.tables.expiry), []
+    for timing in Timing:
+        if cursor.set_range(prefix := bytes((timing,))) and (key := cursor.key()).startswith(prefix):
+            _, time_ms, _, _ = CHECK_KEY.unpack(key)
+            if timing is Timing.NOW:
+                time_ms = min(time_ms, now_ms)
+            elif timing is Timing.AFTER_DEFAULT_AGE:
+                time_ms += age_ms or keys.MAX_MS
+            if time_ms <= now_ms:
+                found.append((time_ms, key))
+    return min(found, default=None)
 
 
-_FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, rows.EXECUTION_ENDED_MS
+def _at_default_age(context: ApplyContext, age_ms: int, now_ms: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the executions from the cursor on that fired at least `age_ms` ago."""
+    start = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL) or keys.NO_EXECUTION
+    for execution_key, execution_row in context.executions.scan(start) if age_ms else ():
+        fired_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
+        if fired_ms + age_ms > now_ms and corrected_ms(context, execution_key, fired_ms) + age_ms > now_ms:
+            return
+        yield execution_key, execution_row
 
 
-def _is_closed(job_row: bytes) -> bool:
-    """Whether the job is a fired one-off or is cancelled. Such a job is removed together with its newest execution."""
-    return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
+class _Step:
+    """One command's work on the checks and the cursor. It collects the executions, and examines them as one batch."""
 
+    def __init__(self, context: ApplyContext, defaults: Defaults, limit: int) -> None:
+        self._context, self._defaults, self._limit = context, defaults, limit
+        # The remaining budget for checks, in rows.
+        self._left = limit
+        self._execution_keys: list[bytes] = []
+        self._jobs = JobExaminer(context, defaults, limit)
+        self._removed_sessions = 0
 
-def _must_wait(
-    context: ApplyContext,
-    execution_key: bytes,
-    execution_row: bytes,
-    job_row: bytes,
-    gaps: Gaps,
-    readers: ResultReaders,
-) -> bool:
-    """Whether an expired execution must stay because an older execution of its job is still stored.
+    def run(self) -> int:
+        """Returns the number of rows removed."""
+        context, age_ms = self._context, self._defaults.age_ms
+        while self._left > 0 and (first := _first_check(context, age_ms, context.now_ms)) is not None:
+            _, key = first
+            self._take_check(key)
+        if self._left > 0:
+            reindexing.index_some(context, self._left)
+        found = list(islice(_at_default_age(context, age_ms, context.now_ms), self._limit))
+        if found:
+            last, _ = found[-1]
+            following = keys.pack_id(keys.unpack_id(last) + 1)
+            context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
+        found += context.executions.get_many(self._execution_keys)
+        removed = self._removed_sessions + self._jobs.finish()
+        return removed + expired_executions.examine(context, self._defaults, found, self._limit)
 
-    A job's executions form a linked list from newest to oldest. They are removed oldest first, because a search for
-    unfinished executions follows that list, and must not be cut off from an older one.
+    def _take_check(self, key: bytes) -> None:
+        """Handles the check's subjects as far as the budget lasts. The others keep their place in the index."""
+        context = self._context
+        timing, time_ms, kind, _ = CHECK_KEY.unpack(key)
+        numbers = id_columns.unpack_ids(context.writer.get_all(context.tables.expiry, [key])[0])
+        context.writer.delete(context.tables.expiry, key)
+        # Each takes the numbers of one subject, and returns its cost in rows.
+        handlers: dict[int, Callable[..., int]] = {
+            Check.EXECUTIONS: self._collect_execution,
+            Check.JOBS: self._jobs.examine,
+            Check.SESSIONS: self._examine_session,
+            Check.HISTORIES: self._collect_history,
+            Check.WAITERS: self._collect_waiters,
+        }
+        at, width = 0, Check(kind).width
+        while at < len(numbers) and self._left > 0:
+            self._left -= handlers[kind](*numbers[at : at + width]) or 1
+            at += width
+        expiry.add_check(context, timing, time_ms, Check(kind), numbers[at:])
 
-    For a recurring or dependent job that is not closed (see `_is_closed`), removal may step over retained executions:
-    dead letters, and those whose results downstreams still need. That leaves a gap in the list. Any other job allows no
-    gap: it is removed with its newest execution, and must exist as long as any older one does.
-    """
-    runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _DEPENDENT_STATES
-    may_pass = runs_again and not _is_closed(job_row)
-    passed = keys.extra(execution_row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
-    before, is_passing = execution_row[rows.EXECUTION_PREVIOUS], False
-    for count in range(_MAX_STEPPED_OVER):
-        if before == keys.NO_EXECUTION or before in gaps:
-            return False
-        earlier_row = context.executions.get(before)
-        if earlier_row is None:
-            return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
-        status = earlier_row[rows.EXECUTION_STATUS]
-        # The loop follows the job's executions from newer to older, and steps over those that need not delay the
-        # removal. A dead letter is one of them. From level 3 on, so is every finished execution that is older than one
-        # already stepped over.
-        stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
-        if not may_pass or not (stays or readers.need(before, earlier_row)):
-            return True
-        is_passing = context.level >= levels.LEVEL_3
-        before = earlier_row[rows.EXECUTION_PREVIOUS]
-        if not count:
-            # An earlier retention pass may have saved how far back it got among these older executions. That position
-            # is read only after one execution has been stepped over, because most calls return before then.
-            before = _saved_position(context, passed, execution_key) or before
-    # The job has more older executions than one call may examine. The position reached is saved for the next retention
-    # pass, and the expired execution stays until then.
-    context.writer.put(context.tables.extras, passed, execution_key + before)
-    return True
+    def _collect_execution(self, execution: int) -> int:
+        self._execution_keys.append(keys.pack_id(execution))
+        return 1
 
+    def _collect_history(self, execution: int, job: int, oldest: int) -> int:
+        context = self._context
+        for cost in range(1, self._left + 1):
+            execution_key = keys.pack_id(execution)
+            if (execution_row := context.executions.get(execution_key)) is None:
+                execution = keys.unpack_id(beyond_gap(context.writer, keys.pack_id(job), execution_key))
+            else:
+                self._execution_keys.append(execution_key)
+                execution = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+            if execution < max(1, oldest):
+                return cost
+        expiry.check_now(context, Check.HISTORIES, (execution, job, oldest))
+        return self._left
 
-def _saved_position(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
-    """Returns the position that `_must_wait` saved for this execution in an earlier pass; b"" if there is none."""
-    value = context.writer.get(context.tables.extras, passed)
-    return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
+    def _collect_waiters(self, job: int, awaited: int, number: int, execution: int, last_number: int) -> int:
+        writer, table = self._context.writer, self._context.tables.expiry
+        cursor, end = writer.cursor(table), WAITER_KEY.pack(awaited, job, last_number, ANY)
+        if not cursor.set_range(WAITER_KEY.pack(awaited, job, number, execution)):
+            return 0
+        found = list(islice(takewhile(lambda key: key < end, cursor.iternext(values=False)), self._left + 1))
+        if len(found) > self._left:
+            # The range shrinks, because the collected executions may wait again under the same keys.
+            _, _, number, execution = WAITER_KEY.unpack(found.pop())
+            expiry.check_now(self._context, Check.WAITERS, (job, awaited, number, execution, last_number))
+        if found:
+            writer.delete_adjacent(table, found)
+        self._execution_keys += [key[-keys.ID_BYTES :] for key in found]
+        return len(found)
 
-
-# --- skipped ranges and sessions ---
-
-
-def _scan_skipped(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
-    since: dict[bytes, int | None] = {}
-    gone: list[bytes] = []
-    scanned = 0
-    cursor = context.writer.cursor(context.tables.skipped)
-    if cursor.set_range(start) if start else cursor.first():
-        for key, value in cursor.iternext():
-            if scanned == limit:
-                return _delete_skipped(context, scanned, gone, key)
-            scanned += 1
-            job_key = key[: keys.ID_BYTES]
-            if job_key not in since:
-                since[job_key] = _skips_since_ms(context, defaults, job_key)
-            since_ms = since[job_key]
-            if since_ms is None or rows.SkippedRow.unpack(value).last_scheduled_for_ms < since_ms:
-                gone.append(key)
-    return _delete_skipped(context, scanned, gone, None)
-
-
-def _delete_skipped(context: ApplyContext, scanned: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
-    if gone:
-        context.writer.delete_many(context.tables.skipped, gone)
-    return _Step(max(1, scanned), len(gone), following)
-
-
-def _skips_since_ms(context: ApplyContext, defaults: _Defaults, job_key: bytes) -> int | None:
-    """Returns the cutoff for a job's ranges of skipped ticks: ranges that end before it are removed.
-
-    Returns None if the job no longer exists, in which case all its ranges are removed. The cutoff is the start of the
-    job's retention age or, if that is later, the scheduled time of the oldest of the N executions that the job keeps.
-    From level 3 on, a recurring job with downstreams keeps its ranges for at least UPSTREAM_SKIPS_KEPT_MS.
-    """
-    job_row = job_table.get(context.writer, job_key)
-    if job_row is None:
-        return None
-    settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    age_ms = settings.retention_age_ms or defaults.age_ms
-    since_ms = context.now_ms - age_ms + 1 if age_ms else 0
-    if settings.retention_executions or defaults.executions:
-        oldest = context.executions.get(keys.pack_id(stored_cutoff(context, job_key)))
-        if oldest is not None:
-            since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
-    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
-    if has_downstreams and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and context.level >= levels.LEVEL_3:
-        since_ms = min(since_ms, context.now_ms - UPSTREAM_SKIPS_KEPT_MS)
-    return since_ms
-
-
-def _scan_sessions(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
-    gone: list[bytes] = []
-    scanned = 0
-    following = None
-    cursor = context.writer.cursor(context.tables.sessions)
-    if defaults.age_ms and (cursor.set_range(start) if start else cursor.first()):
-        for key, value in cursor.iternext():
-            if scanned == limit:
-                following = key
-                break
-            scanned += 1
-            if _is_old_session(value, context.now_ms - defaults.age_ms):
-                gone.append(key)
-    if gone:
-        context.writer.delete_many(context.tables.sessions, gone)
-    return _Step(max(1, scanned), len(gone), following)
-
-
-def _is_old_session(value: bytes, before_ms: int) -> bool:
-    row = rows.SessionRow.unpack(value)
-    return not row.open and row.ended_ms <= before_ms
-
-
-# --- cancelled jobs without executions ---
-
-
-def _scan_jobs(context: ApplyContext, defaults: _Defaults, start: bytes, limit: int) -> _Step:
-    age_ms = _least_age_ms(context, defaults)
-    found = _old_cancelled(context, context.now_ms - age_ms, start, limit + 1) if age_ms else []
-    following = found.pop() if len(found) > limit else None
-    cancelled_ms = {}
-    for key in found:
-        _, time_ms, number, _ = keys.unpack_deadline(key)
-        cancelled_ms[keys.pack_id(number)] = time_ms
-    gone = {}
-    for job_key, job_row in job_table.get_many(context.writer, cancelled_ms):
-        own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or defaults.age_ms
-        if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
-            gone[job_key] = job_row
-    if gone:
-        remove_closed_jobs(context, gone, {})
-    return _Step(max(1, len(found)), len(gone), following)
-
-
-def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: int) -> list[bytes]:
-    """Returns up to `limit` keys, from `start` on, of the rows that list the jobs cancelled by `before_ms`."""
-    found: list[bytes] = []
-    cursor = context.writer.cursor(context.tables.deadlines)
-    if before_ms >= 0 and cursor.set_range(start or bytes((keys.CANCELLED,))):
-        end = keys.deadline(keys.CANCELLED, before_ms + 1, 0)
-        for key in cursor.iternext(values=False):
-            if key >= end or len(found) == limit:
-                break
-            found.append(key)
-    return found
-
-
-_SCANS = {
-    _Phase.EXECUTIONS: _scan_executions,
-    _Phase.SKIPPED: _scan_skipped,
-    _Phase.SESSIONS: _scan_sessions,
-    _Phase.JOBS: _scan_jobs,
-}
+    def _examine_session(self, session: int) -> int:
+        context, key = self._context, keys.pack_id(session)
+        value = context.writer.get(context.tables.sessions, key)
+        if value is not None and not (row := rows.SessionRow.unpack(value)).open:
+            if 0 < self._defaults.age_ms <= context.now_ms - row.ended_ms:
+                self._removed_sessions += context.writer.delete(context.tables.sessions, key)
+            else:
+                expiry.add_check(context, Timing.AFTER_DEFAULT_AGE, row.ended_ms, Check.SESSIONS, [session])
+        return 1

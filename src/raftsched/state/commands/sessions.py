@@ -12,11 +12,13 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
+from raftsched.state.rules import expiry
 from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, namespace_lanes
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues.handler_rows import HandlersRow
+from raftsched.store.records.expiry_rows import Check, Timing
 from raftsched.v1 import worker_pb2
 
 
@@ -147,6 +149,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
     ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)
     context.writer.put(context.tables.sessions, keys.pack_id(session), ended.pack())
+    expiry.add_check(context, Timing.AFTER_DEFAULT_AGE, context.now_ms, Check.SESSIONS, [session])
     context.effects.sessions_ended.append(session)
 
 

@@ -9,6 +9,7 @@ from raftsched.state.earlier import retirements
 from raftsched.state.results import Done
 from raftsched.state.rules.executions import indexing, readiness
 from raftsched.state.rules.metrics import stored_counts
+from raftsched.state.rules.retention import reindexing
 from raftsched.store import keys
 from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
@@ -37,6 +38,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     elif command.level == levels.LEVEL_4:
         restamp.begin_level(context)
         cancelled_backlog.begin_level(context)
+        reindexing.begin(context)
         readiness.migrate_some(context)
     return Done()
 

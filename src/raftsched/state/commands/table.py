@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 from raftsched.model import levels
+from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import (
     alerts,
@@ -60,12 +61,14 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.earlier import acknowledge as earlier_acknowledge
 from raftsched.state.earlier import fail as earlier_fail
 from raftsched.state.earlier import lease as earlier_lease
+from raftsched.state.earlier import retention as earlier_retention
 from raftsched.state.earlier import retries as earlier_retries
 from raftsched.state.earlier.ensure import apply_ensure_at_level_2
 from raftsched.state.earlier.fire import apply_fire_at_level_3
 from raftsched.state.earlier.firing import apply_fire_at_level_1, apply_fire_at_level_2
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import overlap
@@ -107,7 +110,7 @@ _APPLY: dict[str, _Apply] = {
     "started": earlier_acknowledge.apply_started,
     "ack": earlier_acknowledge.apply_ack,
     "fail": earlier_fail.apply_fail,
-    "reclaim": retention.apply_reclaim,
+    "reclaim": earlier_retention.apply_reclaim,
     "claim_key": dedup.apply_claim_key,
     "complete_key": dedup.apply_complete_key,
     "put_limit": apply_put_limit,
@@ -160,6 +163,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "ack": apply_ack,
         "fail": apply_fail,
         "retry_now": apply_retry_now,
+        "reclaim": retention.apply_reclaim,
     },
 }
 # The callbacks that are notified when executions finish, in this order.
@@ -169,6 +173,7 @@ COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionSt
     overlap.on_executions_ended,
     event_counters.on_executions_ended,
     retirement.on_executions_ended,
+    expiry.on_executions_ended,
 )
 # Commands that contain times from their proposer's clock. They are rejected if the clock was rewound in the meantime.
 TIMESTAMPED = frozenset(
@@ -183,6 +188,12 @@ TIMESTAMPED = frozenset(
         "replace_ticks",
     }
 )
+
+
+def reclaim_is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
+    if context.level < levels.LEVEL_4:
+        return earlier_retention.is_due(context, settings, now_ms)
+    return retention.is_due(context, settings, now_ms)
 
 
 def function_of(name: str, level: int) -> _Apply | None:

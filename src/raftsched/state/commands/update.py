@@ -13,6 +13,7 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
+from raftsched.state.rules import expiry
 from raftsched.state.rules.creation import checks as job_checks
 from raftsched.state.rules.creation import columns as job_columns
 from raftsched.state.rules.creation import new_jobs
@@ -270,6 +271,9 @@ def _change_profile(
     changed = rows.changed_job(job_row, profile=keys.pack_small_id(profile.id))
     if changed == job_row:
         return job_row
+    changes_age = before.retention_age_ms != profile.retention_age_ms
+    if changes_age or before.retention_executions != profile.retention_executions:
+        expiry.on_retention_changed(context, job_key, job_row, of_age=changes_age)
     is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
     # A job that catches up with `catch_up_interval` is *paced*: its due time is postponed, to space out the missed
     # ticks. That due time stays, as long as the new settings pace the job too.

@@ -6,13 +6,14 @@ The access mode says whether the cluster is open to all callers, or checks their
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import takewhile
 
 from raftsched.internal.v1.grants_pb2 import PutGrant
-from raftsched.model.grants import end_ms
+from raftsched.model.grants import ANY, end_ms
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
-from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN, Grant
+from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN, GRANT_KIND_PERSON, Grant
 
 
 @dataclass(frozen=True, eq=False)
@@ -46,6 +47,19 @@ class AccessState:
         """The grants that have an expiry time, earliest first."""
         found = (one.grant for one in self.by_name.values() if one.grant.HasField("expire_time"))
         return sorted(found, key=lambda grant: (end_ms(grant), grant.name))
+
+    def removable(self, until_ms: int) -> list[str]:
+        """Returns the names of the grants that had expired by this time, with all their tokens; earliest first.
+
+        A person's grant is omitted while there is a grant for everyone, which would otherwise admit that person again.
+        """
+        admits_everyone = self.find(GRANT_KIND_PERSON, ANY) is not None
+        return [
+            grant.name
+            for grant in takewhile(lambda grant: end_ms(grant) <= until_ms, self.expiring)
+            if not (admits_everyone and grant.kind == GRANT_KIND_PERSON and grant.name != ANY)
+            and all(end_ms(one.grant) <= until_ms for one in self.by_name[grant.name].replaced)
+        ]
 
     def find(self, kind: int, name: str) -> Grant | None:
         stored = self.by_name.get(name)

@@ -71,7 +71,7 @@ class Catalog(ProfileCache):
         self.marks = SweepMarks(writer)
         self.use_interner(Interner)
         # The shortest retention age that any profile has set (0: none), and whether any profile limits the number of
-        # kept executions. Retention uses them to skip work.
+        # kept executions. Levels 1 to 3 use them to skip work.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
         # Caches `namespace_of`, by the (kind, id) of the interned name.

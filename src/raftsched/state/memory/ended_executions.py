@@ -12,8 +12,9 @@ class EndedExecutions:
 
     def __init__(self, catalog: Catalog, batch: ExecutionBatch, *, are_skipped: bool) -> None:
         self.batch = batch
+        self.columns = catalog.columns(batch["profile"])
         # The number of executions by their traits.
-        self.traits = catalog.columns(batch["profile"]).counts
+        self.traits = self.columns.counts
         # Whether they were cancelled before they started, and their occurrences are recorded as skipped. The metrics
         # then do not count them as finished.
         self.are_skipped = are_skipped

@@ -93,7 +93,6 @@ class Interner:
         for settings, alike in by_settings.items():
             settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, settings)
             _, queue, _ = profile_rows.SETTINGS.unpack_from(settings_row)
-            self._listener.note_retention(command_pb2.Profile.FromString(settings_row[profile_rows.SETTINGS.size :]))
             self._listener.note_lanes(queue, alike)
 
     def _narrow_rows(self, serialized: Sequence[bytes], ids_of: _IdsOf) -> list[bytes]:

@@ -39,6 +39,8 @@ class Traits:
     max_elapsed_ms: int
     start_deadline_ms: int
     pause_after_failures: int
+    retention_age_ms: int
+    retention_executions: int
     depends: bool
     skips_overlap: bool
     fires_latest_only: bool

@@ -51,6 +51,8 @@ class Profile:
     run_timeout_ms: int
     max_elapsed_ms: int
     pause_after_failures: int
+    retention_age_ms: int
+    retention_executions: int
     # Whether the jobs have upstreams.
     depends: bool
     skips_overlap: bool
@@ -141,6 +143,8 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "run_timeout_ms": message.run_timeout_ms,
         "max_elapsed_ms": message.max_elapsed_ms,
         "pause_after_failures": message.pause_after_failures,
+        "retention_age_ms": message.retention_age_ms,
+        "retention_executions": message.retention_executions,
         "depends": message.dependency_rule != 0,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
         "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,

@@ -16,6 +16,7 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 * `jobs`: lookups, and records that many rules read.
 * `due_index`: the index of waiting jobs and retries.
 * `metrics`: counters and queue history.
+* `expiry`: the index of what retention must examine, and when.
 * `traces`: trace context.
 * `timed_keys`: expiry of idempotency and dedup keys.
 * `row_budget`: the bound on one command's work.

@@ -217,9 +217,11 @@ def _first_link(context: ApplyContext, prefix: bytes) -> tuple[bytes, bytes] | N
 # --- retention ---
 
 
-def has_old(context: ApplyContext, age_ms: int, most: int) -> bool:
+def has_old(context: ApplyContext, age_ms: int, most: int, now_ms: int) -> bool:
     """Whether `forget_old` would delete something, given the same `age_ms` and `most`."""
-    return any(_expired(context, table, age_ms, most) for table in (context.tables.audit, context.tables.audit_creates))
+    return any(
+        _expired(context, table, age_ms, most, now_ms) for table in (context.tables.audit, context.tables.audit_creates)
+    )
 
 
 def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int:
@@ -230,7 +232,7 @@ def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int
     """
     removed = 0
     for table in (context.tables.audit, context.tables.audit_creates):
-        while removed < limit and (record_key := _expired(context, table, age_ms, most)):
+        while removed < limit and (record_key := _expired(context, table, age_ms, most, context.now_ms)):
             if section := _first_link(context, audit_rows.sections_of(record_key)):
                 section_key, subjects = section
                 links = [subject + record_key for subject in id_columns.split(subjects, audit_rows.SUBJECT_BYTES)]
@@ -242,7 +244,7 @@ def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int
     return removed
 
 
-def _expired(context: ApplyContext, table: Table, age_ms: int, most: int) -> bytes | None:
+def _expired(context: ApplyContext, table: Table, age_ms: int, most: int, now_ms: int) -> bytes | None:
     """Returns the key of the table's oldest record if that record has expired, or else None."""
     cursor = context.writer.cursor(table)
     if not cursor.first():
@@ -250,5 +252,5 @@ def _expired(context: ApplyContext, table: Table, age_ms: int, most: int) -> byt
     head = audit_rows.head_of(cursor.value())
     # A record from before a rewind may have a future timestamp. Its age counts from the rewind at the latest.
     time_ms = head.time_ms if head.epoch == context.rewind.epoch else min(head.time_ms, context.rewind.to_ms)
-    is_over = 0 < age_ms <= context.now_ms - time_ms or 0 < most < context.writer.entries(table)
+    is_over = 0 < age_ms <= now_ms - time_ms or 0 < most < context.writer.entries(table)
     return cursor.key() if is_over else None

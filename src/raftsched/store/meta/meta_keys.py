@@ -36,7 +36,11 @@ META_SUCCESSOR = b"heir"  # released name
 # not be deleted from the schedule's tick table.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
-# The position of retention's current pass; absent between passes.
+# The position of the scan that fills the expiry index; see state/rules/retention/reindexing.py.
+META_REINDEXING = b"reindexing"
+# The default `max_executions` (u64) of the latest Reclaim; absent means 0. From level 4 on.
+META_MAX_EXECUTIONS = b"max_executions"
+# The position of retention's current pass; absent between passes. Only levels 1 to 3 make passes.
 META_RECLAIM = b"reclaim"
 # The position of retention's secondary pass. It cleans the tables other than that of executions, so that they need not
 # wait while the main pass scans executions.
@@ -45,6 +49,7 @@ META_RECLAIM_ASIDE = b"reclaim_aside"
 # retention age.
 META_RECLAIMED_UNTIL = b"reclaimed_until"
 # rows.RETENTION: the shortest retention age of any profile, and whether any profile limits the number of executions.
+# Only levels 1 to 3 use it.
 META_RETENTION = b"retention"
 # The position of the scan for jobs whose next tick was removed from their schedule's tick table, as after a change of a
 # calendar. The scan gives them a new next tick.

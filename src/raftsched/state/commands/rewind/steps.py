@@ -12,6 +12,7 @@ from itertools import islice
 from raftsched.model import levels
 from raftsched.state.commands.rewind import jobs, timers
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.retention import reindexing
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys
 from raftsched.store.jobs import job_table
@@ -71,6 +72,7 @@ def begin_rewind(context: ApplyContext, to_ms: int) -> None:
     context.suspects.unthrottle_refilled(context.now_ms)
     context.now_ms = to_ms
     state.session_floor_ms = max(0, state.session_floor_ms - by_ms)
+    reindexing.begin(context)
     _store(context)
 
 

@@ -12,6 +12,7 @@ from itertools import islice
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
@@ -50,6 +51,7 @@ def counts_of(context: ApplyContext, job: DependentJob, instance: bytes) -> Inst
 def save(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
     """Writes the instance's row, and updates its entry in the job's ASIDE or LATE list."""
     context.writer.put(context.tables.waits, job.job_key + keys.pack_id(instance_ms), state.pack())
+    expiry.wake(context, keys.unpack_id(job.job_key), instance_ms)
     if state.place:
         unlist(context, job, instance_ms)
         if state.place == Place.LATE or state.is_unstarted:
@@ -101,6 +103,7 @@ def record_skipped(context: ApplyContext, job: DependentJob, instance_ms: int, r
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
+    expiry.on_range_skipped(context, job.job_key, instance_ms)
     if counts_of(context, job, keys.pack_id(instance_ms)).revived:
         # The instance is *revived*: it was recorded as skipped before, until an upstream's replay succeeded. The
         # metrics counted the skip then, so only the event is emitted now.

@@ -15,6 +15,7 @@ from dataclasses import replace
 from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import kept_instances, suppression
 from raftsched.state.rules.dependencies.excluded_upstreams import ExclusionSearch, is_tick_propagating
 from raftsched.state.rules.dependencies.instance_rows import (
@@ -391,6 +392,7 @@ def _revive(context: ApplyContext, job: DependentJob, instance_ms: int) -> None:
 def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None:
     if state == rows.JOB_UPSTREAM_FAILED != job.job_row[rows.JOB_STATE]:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, job.job_key, job.job_row)
+        expiry.on_upstream_failed(context, job.job_key, job.job_row)
     elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.job_key, job.job_row)
     job.job_row = rows.changed_job(job.job_row, state=state)

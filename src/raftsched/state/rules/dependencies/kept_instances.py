@@ -17,6 +17,7 @@ job's instances.
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import result_readers
 from raftsched.state.rules.dependencies.excluded_upstreams import is_cancelled
 from raftsched.state.rules.dependencies.instance_rows import (
@@ -253,6 +254,7 @@ def _remove(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
                 break
             gone.append(key)
     context.writer.delete_many(context.tables.waits, gone)
+    expiry.wake(context, keys.unpack_id(job.job_key), instance_ms)
     return len(gone)
 
 

@@ -6,8 +6,10 @@ occurrence for the same tick) waits, runs, or can be revived by replaying a dead
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from raftsched.model import levels
+from raftsched.model.limits import MINUTE_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -25,7 +27,7 @@ from raftsched.store.jobs.dependency_rows import (
 )
 
 # The most rows that one retention step reads to find out whether failed upstreams can still be replayed. Beyond this
-# bound a result is assumed to be needed, and stays until a later pass.
+# bound a result is assumed to be needed, and is examined again later.
 _MAX_ROWS = 20_000
 _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.SUCCEEDED)
 
@@ -33,6 +35,17 @@ _DEAD_LETTER, _SUCCEEDED = int(ExecutionState.DEAD_LETTER), int(ExecutionState.S
 # downstream has stored with this run's outcome. It is 0 if that outcome has no execution, or if the search starts at
 # this run.
 _Run = tuple[bytes, bytes, int]
+
+
+class Obstacle(NamedTuple):
+    """Why a result is needed: until one of `runs` changes, each a (job key, packed tick), or else for `retry_ms`."""
+
+    runs: tuple[tuple[bytes, bytes], ...] = ()
+    retry_ms: int = 0
+
+
+# The dependency work queue is never idle while it has a notification, so the next step tries again.
+_NOTIFYING = Obstacle(retry_ms=1)
 
 
 def is_finished(execution_row: bytes) -> bool:
@@ -67,16 +80,19 @@ class ResultReaders:
         self._downstreams_left, self._rows_left = max(1, limit), _MAX_ROWS
         self._applies = context.level >= levels.LEVEL_3 and context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
-        self._open: dict[_Run, bool] = {}
+        self._open: dict[_Run, Obstacle | None] = {}
         # Whether the step has reached `limit` before it checked all downstreams of an execution. The next step must
         # then check the same execution again.
         self.is_spent = False
+        # The reason why the latest search found a result to be needed.
+        self.obstacle = _NOTIFYING
 
     def need(self, execution_key: bytes, execution_row: bytes) -> bool:
         """Whether a downstream may still read this execution's result. Also true if a bound stopped the search."""
         if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
             return False
         if execution_key not in self._needed:
+            self.obstacle = _NOTIFYING
             jobs = self._with_successors(execution_row[rows.EXECUTION_JOB])
             self._needed[execution_key] = any(self._search(job, execution_key, execution_row) for job in jobs)
         return self._needed[execution_key]
@@ -107,12 +123,13 @@ class ResultReaders:
         for downstream in self._downstreams(job_key, first or keys.pack_id(1)):
             if not self._downstreams_left:
                 writer.put(tables.extras, place, downstream)
-                self.is_spent = True
+                self.is_spent, self.obstacle = True, Obstacle()
                 return True
             self._downstreams_left -= 1
             outcome = writer.get(tables.waits, downstream + instance + job_key)
             is_counted = outcome is not None and Outcome.unpack(outcome).execution == keys.unpack_id(execution_key)
-            if is_counted and self._is_open((downstream, instance, 0)):
+            if is_counted and (obstacle := self._why_open((downstream, instance, 0))):
+                self.obstacle = obstacle
                 return True
         return False
 
@@ -123,21 +140,30 @@ class ResultReaders:
                 return
             yield edge[keys.ID_BYTES :]
 
-    def _is_open(self, run: _Run) -> bool:
-        """Whether the run is *open*, which means that it may still make an attempt.
+    def _why_open(self, run: _Run) -> Obstacle | None:
+        """Returns None unless the run is *open*, which means that it may still make an attempt.
 
         A run whose dependency rule is unmet counts as open for as long as one of its unsuccessful upstream runs is
         open.
         """
         if run not in self._open:
-            seen, waiting, is_open = {run}, [run], False
-            while waiting and not is_open:
-                causes = self._causes(*waiting.pop()) if self._rows_left > 0 else None
-                is_open = causes is None
-                waiting += [cause for cause in causes or () if cause not in seen]
-                seen.update(causes or ())
-            self._open[run] = is_open
+            self._open[run] = self._search_causes(run)
         return self._open[run]
+
+    def _search_causes(self, run: _Run) -> Obstacle | None:
+        downstream, its_instance, _ = run
+        seen, waiting = {run}, [run]
+        while waiting:
+            if self._rows_left <= 0:
+                return Obstacle(retry_ms=MINUTE_MS)
+            job_key, instance, execution = waiting.pop()
+            if (causes := self._causes(job_key, instance, execution)) is None:
+                if self._context.graph.is_end_pending(job_key, instance):
+                    return _NOTIFYING
+                return Obstacle(((downstream, its_instance), (job_key, instance)))
+            waiting += [cause for cause in causes if cause not in seen]
+            seen.update(causes)
+        return None
 
     def _causes(self, job_key: bytes, instance: bytes, execution: int) -> list[_Run] | None:
         """Returns None if the run itself is open. Otherwise returns the upstream runs whose success could revive it."""

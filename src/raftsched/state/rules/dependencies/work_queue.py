@@ -20,6 +20,7 @@ from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import (
     instances,
     kept_instances,
@@ -320,6 +321,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     gone = _with_prefix(context, tables.edges, job_key, max(limit, 1))
     if gone:
         writer.delete_many(tables.edges, gone)
+        expiry.on_upstream_removed(context, [edge[keys.ID_BYTES :] for edge in gone])
         return len(gone)
     workflow = workflows.job_removed(context, work.job)
     if workflow is not None:

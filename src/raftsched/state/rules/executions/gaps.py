@@ -47,6 +47,18 @@ class Gaps:
         """Whether the job has a surviving execution that is older than the deleted execution `gone`."""
         return self._left_before(job_key, gone) != keys.NO_EXECUTION
 
+    def survivor_before(self, execution_row: bytes) -> bytes:
+        """Returns the newest surviving execution that is older than this one, or NO_EXECUTION.
+
+        After _HOPS gap rows it returns a deleted execution instead, and the next call continues from there.
+        """
+        before = execution_row[rows.EXECUTION_PREVIOUS]
+        if before in self._gone:
+            return self._gone[before]
+        if self._context.executions.get(before) is not None:
+            return before
+        return self._left_before(execution_row[rows.EXECUTION_JOB], before)
+
     def remove(self, execution_key: bytes, execution_row: bytes) -> None:
         """Notes that the command deletes this execution."""
         job_key, before = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PREVIOUS]

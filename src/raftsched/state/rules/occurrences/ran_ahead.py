@@ -45,13 +45,17 @@ def any_has_run(context: ApplyContext, tick_ms: int) -> bool:
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
-def forget_old(context: ApplyContext, limit: int) -> int:
-    """Deletes up to `limit` flags that are older than KEPT_MS, and returns their number."""
+def find_old(context: ApplyContext, now_ms: int, limit: int) -> list[bytes]:
+    """Returns the keys of up to `limit` flags that are older than KEPT_MS."""
     cursor = context.writer.cursor(context.tables.meta)
     if not context.rewind.epoch or not cursor.set_range(rewind_rows.META_RAN_AHEAD):
-        return 0
-    end = rewind_rows.ran_ahead(max(0, context.now_ms - KEPT_MS), b"")
-    old = list(islice(takewhile(lambda key: key < end, cursor.iternext(values=False)), limit))
-    if old:
+        return []
+    end = rewind_rows.ran_ahead(max(0, now_ms - KEPT_MS), b"")
+    return list(islice(takewhile(lambda key: key < end, cursor.iternext(values=False)), limit))
+
+
+def forget_old(context: ApplyContext, limit: int) -> int:
+    """Deletes up to `limit` old flags, and returns their number."""
+    if old := find_old(context, context.now_ms, limit):
         context.writer.delete_adjacent(context.tables.meta, old)
     return len(old)

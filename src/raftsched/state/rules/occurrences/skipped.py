@@ -7,6 +7,7 @@ feed (the log of events that clients can watch), the metrics and the job's downs
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
+from raftsched.state.rules import expiry
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
@@ -44,6 +45,7 @@ def record(
         if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
+    expiry.on_range_skipped(context, job_key, first_ms)
 
 
 def _notify_downstreams(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
@@ -75,6 +77,7 @@ def record_one(
     # An existing range that starts at this time is kept, since it may cover more occurrences.
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
+        expiry.on_range_skipped(context, job_key, scheduled_for_ms)
     announce(context, job_key, reason)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         _notify_downstreams(context, job_key, scheduled_for_ms, scheduled_for_ms)

@@ -1,4 +1,6 @@
 """Removes old executions and jobs, for `commands/retention.py` and the delete commands.
 
-`max_executions` finds the cutoff for jobs that keep a fixed number of executions. `removal` deletes the rows.
+* `expired_executions` and `expired_jobs` decide what goes, by the rules in `ages`. `removal` deletes the rows.
+* `max_executions` finds the cutoff for jobs that keep a fixed number of executions.
+* `reindexing` fills the expiry index from the store.
 """

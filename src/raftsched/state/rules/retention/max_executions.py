@@ -8,6 +8,7 @@ executions. Up to a quarter more than `max_executions` are therefore kept.
 
 import struct
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
@@ -26,19 +27,36 @@ def stored_cutoff(context: ApplyContext, job_key: bytes) -> int:
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 
 
+def cutoff_for(context: ApplyContext, job_key: bytes, keep: int) -> int:
+    """Like `stored_cutoff`, but returns 0 if the cutoff was counted for another `max_executions` than `keep`."""
+    cutoff, _, _, _, counted_for = _read(context, job_key)
+    return cutoff if counted_for == keep else 0
+
+
+def is_counting(context: ApplyContext, job_key: bytes) -> bool:
+    _, _, position, _, _ = _read(context, job_key)
+    return position != 0
+
+
+def _read(context: ApplyContext, job_key: bytes) -> tuple[int, ...]:
+    """Returns the job's _ROW. A shorter row, from an older release, lacks `counted_for` and is ignored."""
+    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
+    return _ROW.unpack(value) if value is not None and len(value) == _ROW.size else (0,) * 5
+
+
 class CutoffFinder:
     """Finds the cutoffs of jobs for one command, which may read at most `steps` executions in total."""
 
     def __init__(self, context: ApplyContext, steps: int) -> None:
         self._context = context
-        self._steps = steps
+        self.steps = steps
         # The cutoffs that this command has already found, by job key.
         self._known: dict[bytes, int] = {}
 
     @property
     def is_spent(self) -> bool:
         """Whether the read budget is used up. The next command resumes the count."""
-        return self._steps <= 0
+        return self.steps <= 0
 
     def of(self, job_key: bytes, newest: int, keep: int) -> int:
         """Returns the id of the oldest execution to keep, or 0 to keep all.
@@ -53,17 +71,13 @@ class CutoffFinder:
 
     def _find(self, job_key: bytes, newest: int, keep: int) -> int:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
-        value = self._context.writer.get(self._context.tables.extras, key)
-        cutoff, newest_seen, position, counted, counted_for = (0,) * 5
-        # The row saves the progress of counting the job's executions. A shorter row is from an older release, and does
-        # not say for which value of `max_executions` it counted (`counted_for`). The value may have changed since, so
-        # such a row is ignored.
-        if value is not None and len(value) == _ROW.size:
-            cutoff, newest_seen, position, counted, counted_for = _ROW.unpack(value)
+        cutoff, newest_seen, position, counted, counted_for = _read(self._context, job_key)
         if self.is_spent:
             return int(cutoff)
         if counted_for != keep:
             newest_seen = position = 0
+            if self._context.level >= levels.LEVEL_4:
+                cutoff = 0
         if not position:
             new = self._count_new(newest, newest_seen, keep // 4 - counted) if newest_seen else None
             if new is not None:
@@ -71,8 +85,8 @@ class CutoffFinder:
                     self._put(key, cutoff, newest, 0, counted + new, keep)
                 return int(cutoff)
             newest_seen, position, counted = newest, newest, 0
-        while position and counted < keep - 1 and self._steps > 0:
-            self._steps -= 1
+        while position and counted < keep - 1 and self.steps > 0:
+            self.steps -= 1
             position = self._before(position)
             counted += 1
         if position and counted < keep - 1:
@@ -85,9 +99,9 @@ class CutoffFinder:
         """Counts the job's executions after `newest_seen`. Returns None if they exceed `most` or the read budget."""
         count = 0
         while newest > newest_seen:
-            if count >= most or self._steps <= 0:
+            if count >= most or self.steps <= 0:
                 return None
-            self._steps -= 1
+            self.steps -= 1
             newest = self._before(newest)
             count += 1
         return count

@@ -5,13 +5,14 @@ from collections.abc import Mapping, Sequence
 import lmdb
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules import traces
+from raftsched.state.rules import expiry, traces
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.replacement import retired
 from raftsched.store import keys, rows
+from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import shared_attempts
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
@@ -64,16 +65,19 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     """Deletes finished or cancelled jobs that have no executions left. `jobs` maps their keys to their rows.
 
     `last_rows` has the rows of the executions that were just deleted, by key. The jobs' skip records stay until a
-    retention pass finds that their job is gone.
+    later Reclaim finds that their job is gone.
     """
     job_keys = sorted(jobs)
     retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
     declarations.on_jobs_removed(context, jobs, last_rows)
     context.catalog.marks.note_reference_dropped()
     job_table.delete(context.writer, job_keys)
+    expiry.on_jobs_removed(context, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
     _remove_prefixed(context, context.tables.payloads, job_keys)
-    _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
+    with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, job_keys)])
+    prefixes = [job_key + kind for job_key in map(keys.pack_id, with_extras) for kind in _EXTRAS]
+    _remove_prefixed(context, context.tables.extras, prefixes)
     traces.forget(context, trace_rows.OF_JOB, job_keys)
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
@@ -90,6 +94,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
             outages.drop_deferred_skip(context, job_row[rows.JOB_SCHEDULE], job_key)
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
+            expiry.drop_job_check(context, job_key, job_row, cancelled_ms)
             context.writer.delete(
                 context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(job_key))
             )

@@ -10,6 +10,7 @@ from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions import completions, gaps, lease_blocks, unfinished
@@ -74,7 +75,10 @@ def set_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
     job_table.put(context.writer, job_key, value)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
     context.state.jobs_cancelled += 1
-    if newest == keys.NO_EXECUTION:
+    expiry.wake(context, number)
+    if newest == keys.NO_EXECUTION and context.level >= levels.LEVEL_4:
+        expiry.check_job_at_age(context, job_key, job_row, context.now_ms)
+    elif newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     if context.level >= levels.LEVEL_3:
         backfills.cancel_running(context, job_key)
@@ -166,6 +170,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if not job.schedule:
         skip = rows.SkippedRow(reason, count, last_ms)
         context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
+        expiry.on_range_skipped(context, job_key, last_ms)
         skipped.announce(context, job_key, reason)
         return
     last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)

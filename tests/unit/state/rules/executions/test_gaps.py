@@ -7,7 +7,6 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.state.commands import delete as deleting
-from raftsched.state.commands import retention
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search import executions as search
 from raftsched.state.results import JobCancelled, Replayed
@@ -190,11 +189,8 @@ def test_retention_ignores_a_job_that_is_being_deleted(
     assert left(node) == set()
 
 
-def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions(
-    node: Node, session: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions(node: Node, session: int) -> None:
     """A cancel does not search beyond a gap, so an unfinished execution behind a gap would keep running."""
-    monkeypatch.setattr(retention, "_MAX_STEPPED_OVER", 3)
     node.create(ticks_ms=TICKS, max_attempts=5, overlap=ALLOW, initial_backoff_ms=DAY_MS, max_backoff_ms=DAY_MS)
     node.advance(MINUTE_MS)
     node.fire()
@@ -208,16 +204,9 @@ def test_an_unfinished_execution_behind_many_dead_letters_keeps_newer_executions
     assert node.state_of(1) == CANCELLED
 
 
-def test_many_dead_letters_delay_the_deletion_of_newer_executions_by_a_few_passes(
-    node: Node, session: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(retention, "_MAX_STEPPED_OVER", 3)
+def test_many_dead_letters_are_stepped_over_in_small_steps(node: Node, session: int) -> None:
     node.create(ticks_ms=TICKS, max_attempts=1)
     run(node, session, "d" * 10 + "sss")
-    passes = 0
-    while len(kept(node)) > 11:
-        node.reclaim_all(executions=1)
-        passes += 1
-    assert 3 <= passes <= 5
+    node.reclaim_all(3, executions=1)
     assert kept(node) == [*range(1, 11), 13]
     assert listed(node) == [13, *range(10, 0, -1)]

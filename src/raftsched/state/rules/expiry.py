@@ -1,0 +1,163 @@
+"""Writes the expiry index, through which retention finds what it can remove without searching. From level 4 on.
+
+The index (store/records/expiry_rows.py) has two kinds of rows:
+
+* A *check* says "examine these subjects at this time".
+* A *waiter* is an execution that must stay until some event, such as the replay of a dead letter. The event *wakes* it
+  by adding a check.
+
+Both are only hints. Reclaim decides by the subject's current state, and adds a new row for a subject that stays. A
+stale or duplicate row is therefore harmless, whereas a missing one is a leak.
+
+Invariant: whatever can expire has a check or is a waiter, except for the executions that the cursor of the default age
+has yet to reach (commands/retention.py).
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store.cursors import ids_with_rows
+from raftsched.store.jobs import job_heads, job_table
+from raftsched.store.meta import meta_keys
+from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Awaited, Check, Timing, waiters_of
+
+# The most numbers in a new check. It is a multiple of each kind's width, and keeps the row within half an LMDB page.
+_MOST_NUMBERS = 240
+
+
+def add_check(context: ApplyContext, timing: Timing, time_ms: int, kind: Check, numbers: Sequence[int]) -> None:
+    if context.level < levels.LEVEL_4:
+        return
+    writer, table, size = context.writer, context.tables.expiry, kind.width * keys.ID_BYTES
+    for start in range(0, len(numbers), _MOST_NUMBERS):
+        key = CHECK_KEY.pack(timing, time_ms, kind, numbers[start])
+        value = id_columns.pack_ids(numbers[start : start + _MOST_NUMBERS])
+        if (stored := writer.get(table, key)) is not None:
+            value = b"".join(dict.fromkeys(id_columns.split(stored + value, size)))
+        writer.put(table, key, value)
+
+
+def check_now(context: ApplyContext, kind: Check, numbers: Sequence[int]) -> None:
+    add_check(context, Timing.NOW, context.now_ms, kind, numbers)
+
+
+def at_age(own_age_ms: int, since_ms: int) -> tuple[Timing, int]:
+    """Returns when something from `since_ms` reaches its job's retention age, or the default if `own_age_ms` is 0."""
+    return (Timing.AT if own_age_ms else Timing.AFTER_DEFAULT_AGE), since_ms + own_age_ms
+
+
+def check_job_at_age(context: ApplyContext, job_key: bytes, job_row: bytes, since_ms: int) -> None:
+    add_check(context, *_at_age_of(context, job_row, since_ms), Check.JOBS, [keys.unpack_id(job_key)])
+
+
+def drop_job_check(context: ApplyContext, job_key: bytes, job_row: bytes, since_ms: int) -> None:
+    """Undoes `check_job_at_age`. This only frees the row sooner."""
+    key = CHECK_KEY.pack(*_at_age_of(context, job_row, since_ms), Check.JOBS, keys.unpack_id(job_key))
+    context.writer.delete(context.tables.expiry, key)
+
+
+def _at_age_of(context: ApplyContext, job_row: bytes, since_ms: int) -> tuple[Timing, int]:
+    return at_age(context.catalog.profile(job_row[rows.JOB_PROFILE]).retention_age_ms, since_ms)
+
+
+def add_waiter(context: ApplyContext, awaited: Awaited, job: int, number: int, execution: int) -> None:
+    context.writer.put(context.tables.expiry, WAITER_KEY.pack(awaited, job, number, execution), b"")
+
+
+def awaited_jobs(context: ApplyContext, awaited: Awaited, jobs: Sequence[int]) -> set[int]:
+    """Returns those of the jobs that have waiters of this kind."""
+    return set(ids_with_rows(context.writer.cursor(context.tables.expiry), bytes((awaited,)), jobs))
+
+
+def wake(context: ApplyContext, job: int, number: int = ANY, awaited: Awaited = Awaited.RUN) -> None:
+    cursor, prefix = context.writer.cursor(context.tables.expiry), waiters_of(awaited, job, number)
+    if cursor.set_range(prefix) and cursor.key().startswith(prefix):
+        check_now(context, Check.WAITERS, (job, awaited, 0 if number == ANY else number, 0, number))
+
+
+def default_max_executions(context: ApplyContext) -> int:
+    return int.from_bytes(context.writer.get(context.tables.meta, meta_keys.META_MAX_EXECUTIONS) or b"")
+
+
+# --- events ---
+
+
+def on_run_ended(context: ApplyContext, job: int, scheduled_for_ms: int) -> None:
+    """Call when an execution ends, and when a dead letter is resolved."""
+    wake(context, job, scheduled_for_ms)
+    wake(context, job, 0)
+
+
+def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+    """Wakes the waiters, and adds checks for the executions whose retention is not just the default age."""
+    if context.level < levels.LEVEL_4:
+        return
+    batch, columns, jobs = ended.batch, ended.columns, ended.batch["job"]
+    if awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist()):
+        for job, scheduled_for_ms in zip(jobs.tolist(), batch["scheduled_for_ms"].tolist(), strict=True):
+            if job in awaited:
+                on_run_ended(context, job, scheduled_for_ms)
+    if arrays.any_true(batch.causes != 0):
+        # The job's current retention counts, but a replay or a queued trigger can start with earlier settings.
+        profiles = job_heads.profiles_of(context.writer, jobs)
+        columns = context.catalog.columns(profiles + (profiles == 0) * batch["profile"])
+    if any(traits.retention_age_ms for traits in columns.counts):
+        for age_ms, positions in arrays.positions_by_value(columns.each(lambda traits: traits.retention_age_ms)):
+            if age_ms:
+                ends_ms = np.maximum(batch["fired_ms"], batch["ended_ms"])[positions]
+                since_ms = min(context.now_ms, *ends_ms.tolist())
+                add_check(context, *at_age(age_ms, since_ms), Check.EXECUTIONS, batch.ids[positions].tolist())
+    default = default_max_executions(context)
+    if default or any(traits.retention_executions for traits in columns.counts):
+        is_limited = columns.each(lambda traits: traits.retention_executions or default) != 0
+        check_now(context, Check.JOBS, arrays.distinct(jobs[is_limited & (batch["previous"] != 0)]).tolist())
+
+
+def on_retention_changed(context: ApplyContext, job_key: bytes, job_row: bytes, *, of_age: bool) -> None:
+    """Has the job examined again, and with `of_age` each of its executions too."""
+    if context.level < levels.LEVEL_4:
+        return
+    job = keys.unpack_id(job_key)
+    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
+    check_now(context, Check.JOBS, [job])
+    if of_age and (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)):
+        check_now(context, Check.HISTORIES, (newest, job, 0))
+
+
+def on_range_skipped(context: ApplyContext, job_key: bytes, first_ms: int) -> None:
+    """Call after storing a new range of skipped ticks. Only a job's oldest range needs a check."""
+    if context.level < levels.LEVEL_4:
+        return
+    cursor = context.writer.cursor(context.tables.skipped)
+    if cursor.set_range(job_key) and cursor.key() == job_key + keys.pack_id(first_ms):
+        if (job_row := job_table.get(context.writer, job_key)) is None:
+            check_now(context, Check.JOBS, [keys.unpack_id(job_key)])
+        else:
+            check_job_at_age(context, job_key, job_row, first_ms)
+
+
+def on_upstream_failed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    if context.level >= levels.LEVEL_4:
+        key = keys.extra(job_key, keys.EXTRA_UPSTREAM_FAILED)
+        context.writer.put(context.tables.extras, key, keys.pack_id(context.now_ms))
+        check_job_at_age(context, job_key, job_row, context.now_ms)
+
+
+def on_upstream_removed(context: ApplyContext, downstreams: Sequence[bytes]) -> None:
+    found = job_table.get_many(context.writer, downstreams)
+    failed = [keys.unpack_id(key) for key, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED]
+    check_now(context, Check.JOBS, failed)
+
+
+def on_jobs_removed(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+    jobs = id_columns.unpack_ids(b"".join(job_keys))
+    check_now(context, Check.JOBS, list(ids_with_rows(context.writer.cursor(context.tables.skipped), b"", jobs)))
+    for awaited in Awaited:
+        for job in sorted(awaited_jobs(context, awaited, jobs)):
+            wake(context, job, ANY, awaited)

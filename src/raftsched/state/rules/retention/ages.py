@@ -1,0 +1,75 @@
+"""Says from when the age of history counts, and how long it is kept. All levels share these rules."""
+
+from dataclasses import dataclass
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.jobs.dependency_rows import EDGES_RECURRING
+
+# The minimum retention of the skipped ticks of a job with downstreams. A downstream reads such a record only when
+# another of its upstreams finishes the same tick, which may be much later.
+UPSTREAM_SKIPS_KEPT_MS = 7 * DAY_MS
+_FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, rows.EXECUTION_ENDED_MS
+
+
+@dataclass(frozen=True, slots=True)
+class Defaults:
+    """The default retention, for jobs that set none: a maximum age and number of executions. 0 means no limit."""
+
+    age_ms: int
+    executions: int
+
+
+def defaults_of(command: command_pb2.Reclaim) -> Defaults:
+    """Raises InvalidField if an age in the command is out of range."""
+    for name in ("age_ms", "request_id_age_ms"):
+        if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
+            raise InvalidField(f"must be 0–{RETENTION_AGE_MAX_MS:,} ms", field=name)
+    return Defaults(command.age_ms, command.executions)
+
+
+def corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
+    """Caps the time of an execution from before a clock rewind at the time that the clock was set back to.
+
+    Otherwise a timestamp in the future would stop the scan, and block the removal of all later executions.
+    """
+    rewind = context.rewind
+    return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
+
+
+def end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
+    """Returns the time from which the execution's age counts: its end, as the worker reported it.
+
+    The time is clamped, so that it is neither in the future nor before the execution's firing or lease.
+    """
+    fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
+    if keys.unpack_id(execution_key) <= context.rewind.last_execution:
+        times_ms = (fired_ms, leased_ms, ended_ms)
+        return max(context.rewind.to_ms if time_ms > context.now_ms else time_ms for time_ms in times_ms)
+    return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
+
+
+def is_closed(job_row: bytes) -> bool:
+    """Whether the job is a fired one-off or is cancelled. Such a job is removed together with its newest execution."""
+    return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
+
+
+def skips_since_ms(context: ApplyContext, defaults: Defaults, job_row: bytes, cutoff: int) -> int:
+    """Returns the time before which the job's skipped ticks have expired. `cutoff` is that of its `max_executions`."""
+    profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    age_ms = profile.retention_age_ms or defaults.age_ms
+    since_ms = context.now_ms - age_ms + 1 if age_ms else 0
+    if profile.retention_executions or defaults.executions:
+        oldest = context.executions.get(keys.pack_id(cutoff))
+        if oldest is not None:
+            since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
+    return since_ms
+
+
+def is_scheduled_upstream(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether UPSTREAM_SKIPS_KEPT_MS applies to the job."""
+    has_downstreams = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+    return has_downstreams and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE

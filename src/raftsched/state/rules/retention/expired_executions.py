@@ -1,0 +1,172 @@
+"""Examines executions for Reclaim: removes those that can go, and puts the others back into the expiry index.
+
+A job's executions form a linked list from newest to oldest. A search for unfinished executions follows that list up to
+the first missing one, so an execution may go only if all older ones are terminal. That is decided by induction: its
+predecessor is gone, or is flagged as STEPPED_OVER. Otherwise the execution waits for its predecessor.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from heapq import heappop, heappush
+
+from raftsched.model.limits import SECOND_MS
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
+from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
+from raftsched.state.rules.executions.gaps import Gaps
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.retention.ages import Defaults, end_ms, is_closed
+from raftsched.state.rules.retention.max_executions import cutoff_for
+from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
+from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.records.expiry_rows import WAITER_KEY, Awaited, Check, Timing, waiters_of
+
+
+def examine(context: ApplyContext, defaults: Defaults, found: Iterable[tuple[bytes, bytes]], limit: int) -> int:
+    """Examines these executions, and up to `limit` that waited for them. Returns the number removed."""
+    execution_rows = dict(found)
+    return _Examination(context, defaults, execution_rows, limit).run() if execution_rows else 0
+
+
+class _Examination:
+    def __init__(
+        self, context: ApplyContext, defaults: Defaults, execution_rows: dict[bytes, bytes], limit: int
+    ) -> None:
+        self._context, self._defaults, self._limit = context, defaults, len(execution_rows) + limit
+        self._rows = execution_rows
+        # The keys in `_rows` that have yet to be examined, as a heap: Gaps needs ascending ids.
+        self._heap = sorted(execution_rows)
+        job_keys = dict.fromkeys([row[rows.EXECUTION_JOB] for row in execution_rows.values()])
+        self._jobs = dict(job_table.get_many(context.writer, job_keys))
+        # The jobs that had rows of these kinds before this examination. All other jobs are spared the lookups.
+        jobs = [*map(keys.unpack_id, job_keys)]
+        self._with_waiters = expiry.awaited_jobs(context, Awaited.OLDER, jobs)
+        self._with_flags = expiry.awaited_jobs(context, Awaited.STEPPED_OVER, jobs)
+        self._gaps, self._readers = Gaps(context), ResultReaders(context, 2 * limit)
+        self._gone: dict[bytes, bytes] = {}
+        # The new checks as (time, execution), by timing and second. Those of one second share a row.
+        self._later: defaultdict[tuple[Timing, int], list[tuple[int, int]]] = defaultdict(list)
+
+    def run(self) -> int:
+        for _ in range(self._limit):
+            if not self._heap or self._readers.is_spent:
+                break
+            execution_key = heappop(self._heap)
+            execution_row = self._rows[execution_key]
+            # If the job is missing, it was deleted, and delete.py removes its history.
+            if (job_row := self._jobs.get(execution_row[rows.EXECUTION_JOB])) is not None:
+                self._examine(execution_key, execution_row, job_row)
+        expiry.check_now(self._context, Check.EXECUTIONS, sorted(map(keys.unpack_id, self._heap)))
+        for (timing, _), checks in self._later.items():
+            times_ms, executions = zip(*checks, strict=True)
+            expiry.add_check(self._context, timing, min(times_ms), Check.EXECUTIONS, executions)
+        if self._gone:
+            self._remove()
+        return len(self._gone)
+
+    def _examine(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> None:
+        context, execution = self._context, keys.unpack_id(execution_key)
+        job, previous = keys.unpack_id(execution_row[rows.EXECUTION_JOB]), execution_row[rows.EXECUTION_PREVIOUS]
+        if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
+            self._await_own_run(job, execution, execution_row)
+            return
+        if self._awaits_expiry(execution_key, execution_row, job_row):
+            return
+        if previous != keys.NO_EXECUTION and self._blocks(job, previous):
+            expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(previous), execution)
+            return
+        if self._awaits_release(job, execution_key, execution_row, job_row):
+            context.writer.put(context.tables.expiry, _flag(job, execution), b"")
+        else:
+            self._gone[execution_key] = execution_row
+            self._gaps.remove(execution_key, execution_row)
+            if job in self._with_flags:
+                context.writer.delete(context.tables.expiry, _flag(job, execution))
+        if job in self._with_waiters:
+            self._take_waiters(job, execution)
+
+    def _awaits_expiry(self, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
+        """Whether the execution is within its job's current retention. If so, it gets a check at its age."""
+        context, execution = self._context, keys.unpack_id(execution_key)
+        profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+        since_ms = end_ms(context, execution_key, execution_row)
+        if 0 < (profile.retention_age_ms or self._defaults.age_ms) <= context.now_ms - since_ms:
+            return False
+        keep = profile.retention_executions or self._defaults.executions
+        if execution < cutoff_for(context, execution_row[rows.EXECUTION_JOB], keep):
+            return False
+        self._check_later(*expiry.at_age(profile.retention_age_ms, since_ms), execution)
+        return True
+
+    def _blocks(self, job: int, previous: bytes) -> bool:
+        context = self._context
+        if previous in self._gone or context.executions.get(previous) is None:
+            return False
+        return context.writer.get(context.tables.expiry, _flag(job, keys.unpack_id(previous))) is None
+
+    def _awaits_release(self, job: int, execution_key: bytes, execution_row: bytes, job_row: bytes) -> bool:
+        """Whether something still needs this expired execution. If so, it waits for that need to end."""
+        context, execution = self._context, keys.unpack_id(execution_key)
+        if not is_finished(execution_row):
+            self._await_own_run(job, execution, execution_row)
+            return True
+        if self._readers.need(execution_key, execution_row):
+            obstacle = self._readers.obstacle
+            for job_key, instance in obstacle.runs:
+                expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(job_key), keys.unpack_id(instance), execution)
+            if not obstacle.runs:
+                self._check_later(Timing.AT, context.now_ms + obstacle.retry_ms, execution)
+            return True
+        if execution_row[rows.EXECUTION_PREVIOUS] == keys.NO_EXECUTION or not _takes_job(execution_key, job_row):
+            return False
+        # The job must exist as long as any of its executions does.
+        older = self._gaps.survivor_before(execution_row)
+        if older == keys.NO_EXECUTION:
+            return False
+        if older in self._gone or context.executions.get(older) is None:
+            self._check_later(Timing.NOW, context.now_ms, execution)
+        else:
+            expiry.add_waiter(context, Awaited.OLDER, job, keys.unpack_id(older), execution)
+        return True
+
+    def _await_own_run(self, job: int, execution: int, execution_row: bytes) -> None:
+        scheduled_for_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+        expiry.add_waiter(self._context, Awaited.RUN, job, scheduled_for_ms, execution)
+
+    def _check_later(self, timing: Timing, time_ms: int, execution: int) -> None:
+        self._later[timing, time_ms // SECOND_MS].append((time_ms, execution))
+
+    def _take_waiters(self, job: int, execution: int) -> None:
+        """Adds the newer executions that wait for this one: its successor, and possibly the job's newest."""
+        writer, table = self._context.writer, self._context.tables.expiry
+        for key, _ in list(with_prefix(writer, table, waiters_of(Awaited.OLDER, job, execution))):
+            writer.delete(table, key)
+            waiter = key[-keys.ID_BYTES :]
+            if waiter not in self._rows and (execution_row := self._context.executions.get(waiter)) is not None:
+                self._rows[waiter] = execution_row
+                heappush(self._heap, waiter)
+
+    def _remove(self) -> None:
+        context, gone = self._context, self._gone
+        self._gaps.write()
+        remove_executions(context, list(gone), list(gone.values()))
+        closed, to_check = {}, set()
+        for execution_key, execution_row in gone.items():
+            job_row = self._jobs[job_key := execution_row[rows.EXECUTION_JOB]]
+            if _takes_job(execution_key, job_row):
+                closed[job_key] = job_row
+            elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+                to_check.add(keys.unpack_id(job_key))
+        remove_closed_jobs(context, closed, gone)
+        expiry.check_now(context, Check.JOBS, sorted(to_check))
+
+
+def _takes_job(execution_key: bytes, job_row: bytes) -> bool:
+    """Whether the job is removed together with this execution."""
+    return job_row[rows.JOB_LAST_EXECUTION] == execution_key and is_closed(job_row)
+
+
+def _flag(job: int, execution: int) -> bytes:
+    return WAITER_KEY.pack(Awaited.STEPPED_OVER, job, execution, execution)

@@ -1,0 +1,152 @@
+"""Examines jobs for Reclaim: counts their executions, removes old ranges of skipped ticks, and removes dead jobs.
+
+A job is *dead* if it has no execution and can never get one: it is cancelled, or it is UPSTREAM_FAILED and the
+upstreams whose replay could revive it are gone. Other jobs go with their last execution (expired_executions.py).
+"""
+
+from itertools import islice
+
+from raftsched.model.dag import Rule, Verdict, evaluate_rule
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
+from raftsched.state.rules.executions.gaps import Gaps
+from raftsched.state.rules.jobs import operation_queue
+from raftsched.state.rules.occurrences import overlap_queue
+from raftsched.state.rules.retention.ages import UPSTREAM_SKIPS_KEPT_MS, Defaults, is_scheduled_upstream, skips_since_ms
+from raftsched.state.rules.retention.max_executions import CutoffFinder, cutoff_for, is_counting
+from raftsched.state.rules.retention.removal import remove_closed_jobs
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import job_table
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.dependency_rows import Ended, Instance, Outcome, Wait
+from raftsched.store.records.expiry_rows import Check, Timing
+
+
+class JobExaminer:
+    """Examines the jobs of one Reclaim. Work on one job beyond `limit` rows continues through a new check."""
+
+    def __init__(self, context: ApplyContext, defaults: Defaults, limit: int) -> None:
+        self._context, self._defaults, self._limit = context, defaults, limit
+        # The rows of the jobs that `finish` removes, by key.
+        self._dead: dict[bytes, bytes] = {}
+        self._removed_ranges = 0
+        # The rows read for the current job.
+        self._cost = 0
+
+    def examine(self, job: int) -> int:
+        """Returns the cost, in rows."""
+        job_key, self._cost = keys.pack_id(job), 1
+        job_row = job_table.get(self._context.writer, job_key)
+        if job_row is not None:
+            self._count(job_key, job_row)
+        # This may drop a check that the job itself needs too, so it comes before `_has_died`, which adds it again.
+        self._trim_skipped(job_key, job_row)
+        if job_row is not None and self._has_died(job_key, job_row):
+            self._dead[job_key] = job_row
+        return self._cost
+
+    def finish(self) -> int:
+        """Removes the dead jobs. Returns the number of jobs and ranges removed."""
+        for job_key in self._dead:
+            operation_queue.wake_retirement(self._context, job_key)
+        if self._dead:
+            remove_closed_jobs(self._context, self._dead, {})
+        return len(self._dead) + self._removed_ranges
+
+    def _keep(self, job_row: bytes) -> int:
+        profile = self._context.catalog.profile(job_row[rows.JOB_PROFILE])
+        return profile.retention_executions or self._defaults.executions
+
+    def _count(self, job_key: bytes, job_row: bytes) -> None:
+        """Advances the cutoff of `max_executions`, and adds a check for the executions that it has passed."""
+        context, job = self._context, keys.unpack_id(job_key)
+        keep, newest = self._keep(job_row), rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+        if not keep or not newest:
+            return
+        before, was_counting = cutoff_for(context, job_key, keep), is_counting(context, job_key)
+        finder = CutoffFinder(context, self._limit)
+        cutoff = finder.of(job_key, newest, keep)
+        self._cost += self._limit - finder.steps
+        # A count that takes several commands does not see the executions that were added meanwhile.
+        if was_counting or is_counting(context, job_key):
+            expiry.check_now(context, Check.JOBS, [job])
+        if cutoff > before:
+            oldest_kept = context.executions.get(keys.pack_id(cutoff))
+            start = cutoff if oldest_kept is None else rows.number_at(oldest_kept, rows.EXECUTION_PREVIOUS)
+            if start:
+                expiry.check_now(context, Check.HISTORIES, (start, job, before))
+
+    def _trim_skipped(self, job_key: bytes, job_row: bytes | None) -> None:
+        """Removes the job's expired ranges, or all if the job is gone. Adds a check for the oldest that stays."""
+        context, job = self._context, keys.unpack_id(job_key)
+        writer, table = context.writer, context.tables.skipped
+        if next(with_prefix(writer, table, job_key), None) is None:
+            return
+        cutoff = cutoff_for(context, job_key, self._keep(job_row)) if job_row else 0
+        since_ms = skips_since_ms(context, self._defaults, job_row, cutoff) if job_row else keys.MAX_MS
+        is_upstream = job_row is not None and is_scheduled_upstream(context, job_key, job_row)
+        gone: list[bytes] = []
+        for key, value in islice(with_prefix(writer, table, job_key), self._limit):
+            last_ms = rows.SkippedRow.unpack(value).last_scheduled_for_ms
+            if job_row is not None and last_ms >= since_ms:
+                expiry.check_job_at_age(context, job_key, job_row, last_ms)
+                break
+            if is_upstream and last_ms + UPSTREAM_SKIPS_KEPT_MS >= context.now_ms:
+                expiry.add_check(context, Timing.AT, last_ms + UPSTREAM_SKIPS_KEPT_MS + 1, Check.JOBS, [job])
+                break
+            if job_row is not None and not gone:
+                for time_ms in (keys.unpack_pair(key)[1], last_ms):
+                    expiry.drop_job_check(context, job_key, job_row, time_ms)
+            gone.append(key)
+        if gone:
+            writer.delete_adjacent(table, gone)
+        if len(gone) == self._limit:
+            expiry.check_now(context, Check.JOBS, [job])
+        self._cost += len(gone)
+        self._removed_ranges += len(gone)
+
+    def _has_died(self, job_key: bytes, job_row: bytes) -> bool:
+        """Whether the job is dead and has reached its retention age. Adds a check if it is too young."""
+        context, state, newest = self._context, job_row[rows.JOB_STATE], job_row[rows.JOB_LAST_EXECUTION]
+        if state == rows.JOB_CANCELLED and newest == keys.NO_EXECUTION:
+            since_ms = rows.number_at(job_row, rows.JOB_CANCELLED_MS)
+        elif state == rows.JOB_UPSTREAM_FAILED:
+            since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UPSTREAM_FAILED))
+            since_ms = keys.unpack_id(since or job_row[rows.JOB_CREATED_MS])
+        else:
+            return False
+        age_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).retention_age_ms or self._defaults.age_ms
+        if not 0 < age_ms <= context.now_ms - since_ms:
+            expiry.check_job_at_age(context, job_key, job_row, since_ms)
+            return False
+        return state == rows.JOB_CANCELLED or not (
+            context.executions.get(newest) is not None
+            or Gaps(context).is_any_left(job_key, newest)
+            or overlap_queue.of_job(context, job_key, 1)
+            or self._may_revive(job_key)
+        )
+
+    def _may_revive(self, job_key: bytes) -> bool:
+        """Whether an UPSTREAM_FAILED job may still run. The removal of any of its upstreams has it checked again."""
+        context = self._context
+        writer, tables = context.writer, context.tables
+        wait = Wait.unpack(writer.get_all(tables.waits, [job_key])[0])
+        self._cost += wait.total
+        recurring = set(id_columns.split_ids(wait.gone))
+        # The outcomes of the one-off upstreams that are gone. No replay can change them.
+        final, may_change = Instance(), False
+        for upstream in id_columns.split_ids(wait.upstreams):
+            if upstream in recurring:
+                # The edge is deleted after the upstream, and after all its notifications.
+                may_change |= writer.get(tables.edges, keys.edge(upstream, job_key)) is not None
+                continue
+            value = writer.get(tables.waits, job_key + keys.NO_INSTANCE + upstream)
+            ended = Outcome.unpack(value).ended if value is not None else Ended.NONE
+            if context.graph.is_end_pending(upstream, keys.NO_INSTANCE):
+                may_change = True
+            elif job_table.get(writer, upstream) is not None:
+                may_change |= ended != Ended.SUCCEEDED
+            else:
+                final.count(ended, 1)
+        counts = {"succeeded": final.succeeded, "failed": final.failed, "skipped": final.skipped}
+        return may_change and evaluate_rule(Rule(wait.rule), wait.total, **counts) is not Verdict.NEVER

@@ -1,0 +1,81 @@
+"""Puts everything that is stored into the expiry index, in bounded steps of Reclaim.
+
+That is needed when the cluster reaches level 4, when the clock is set back, and when the default `max_executions`
+changes. The scan reads jobs, skipped ranges and sessions. It leaves executions under the default age to their cursor,
+which starts again.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+
+import lmdb
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
+from raftsched.store import keys, rows
+from raftsched.store.jobs import job_table
+from raftsched.store.meta import meta_keys
+from raftsched.store.records.expiry_rows import Check
+
+
+def begin(context: ApplyContext) -> None:
+    """Starts the scan, or starts it again."""
+    if context.level < levels.LEVEL_4:
+        return
+    writer, meta = context.writer, context.tables.meta
+    for key in (meta_keys.META_RECLAIM, meta_keys.META_RECLAIM_ASIDE, meta_keys.META_RECLAIMED_UNTIL):
+        writer.delete(meta, key)
+    if context.state.jobs or context.state.sessions:
+        _save(context, 0, keys.pack_id(0))
+
+
+def is_in_progress(context: ApplyContext) -> bool:
+    return context.writer.get(context.tables.meta, meta_keys.META_REINDEXING) is not None
+
+
+def index_some(context: ApplyContext, limit: int) -> None:
+    """Adds the checks for up to `limit` further subjects, if a scan is in progress."""
+    position = context.writer.get(context.tables.meta, meta_keys.META_REINDEXING)
+    if position is None:
+        return
+    phase = position[rows.RECLAIM_PHASE]
+    found = _PHASES[phase](context, position[rows.RECLAIM_KEY], limit)
+    if len(found) == limit:
+        _save(context, phase, keys.pack_id(found[-1] + 1))
+    elif phase + 1 < len(_PHASES):
+        _save(context, phase + 1, keys.pack_id(0))
+    else:
+        context.writer.delete(context.tables.meta, meta_keys.META_REINDEXING)
+
+
+def _save(context: ApplyContext, phase: int, start: bytes) -> None:
+    context.writer.put(context.tables.meta, meta_keys.META_REINDEXING, bytes((phase,)) + start)
+
+
+def _index_jobs(context: ApplyContext, start: bytes, limit: int) -> list[int]:
+    found, default = list(islice(job_table.scan(context.writer, start), limit)), expiry.default_max_executions(context)
+    for job_key, job_row in found:
+        profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+        may_die = job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED)
+        if may_die or default or profile.retention_executions or profile.retention_age_ms:
+            expiry.on_retention_changed(context, job_key, job_row, of_age=profile.retention_age_ms > 0)
+    return [keys.unpack_id(job_key) for job_key, _ in found]
+
+
+def _index_table(context: ApplyContext, table: lmdb._Database, kind: Check, start: bytes, limit: int) -> list[int]:
+    """Adds a check for each distinct id with which the table's keys begin."""
+    found: list[int] = []
+    cursor = context.writer.cursor(table)
+    while len(found) < limit and cursor.set_range(keys.pack_id(found[-1] + 1) if found else start):
+        found.append(keys.unpack_id(cursor.key()[: keys.ID_BYTES]))
+    expiry.check_now(context, kind, found)
+    return found
+
+
+# Each returns the ids that it has read. Jobs come last, because a busy cluster keeps adding them.
+_PHASES: tuple[Callable[[ApplyContext, bytes, int], list[int]], ...] = (
+    lambda context, start, limit: _index_table(context, context.tables.sessions, Check.SESSIONS, start, limit),
+    lambda context, start, limit: _index_table(context, context.tables.skipped, Check.JOBS, start, limit),
+    _index_jobs,
+)
