@@ -8,6 +8,7 @@ from raftsched.dispatch.reclaim_loop import (
     FAILED_WAIT_S,
     IDLE_WAIT_S,
     LONGEST_PASS_WAIT_S,
+    MOST_LAG_MS,
     PASS_WAIT_S,
     REMOVING_WAIT_S,
     SCANNING_WAIT_S,
@@ -29,10 +30,10 @@ class Bench:
     def step(self) -> float | None:
         return self.loop.step(self.clock.now_s)
 
-    def resolve(self, removed: int, *, done: bool = False) -> float | None:
+    def resolve(self, removed: int, *, done: bool = False, lag_ms: int | None = None) -> float | None:
         """Returns the pause after the next step has had this result."""
         assert self.step() is None
-        self.submitted.resolve(Reclaimed(removed, done))
+        self.submitted.resolve(Reclaimed(removed, done, lag_ms))
         wait_s = self.step()
         if wait_s is not None:
             self.clock.now_s += wait_s
@@ -65,6 +66,13 @@ def test_steps_that_remove_come_faster_and_passes_that_find_nothing_more_rarely(
         wait_s = bench.resolve(0, done=True)
     assert wait_s == pytest.approx(LONGEST_PASS_WAIT_S)
     assert bench.resolve(1, done=True) == pytest.approx(PASS_WAIT_S)
+
+
+def test_steps_speed_up_only_when_the_expiry_index_lags() -> None:
+    bench = Bench()
+    assert bench.resolve(0, lag_ms=MOST_LAG_MS) == pytest.approx(REMOVING_WAIT_S)
+    assert bench.resolve(0, lag_ms=MOST_LAG_MS + 1) == pytest.approx(REMOVING_WAIT_S / 2)
+    assert bench.resolve(0, done=True, lag_ms=0) == pytest.approx(IDLE_WAIT_S)
 
 
 def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:

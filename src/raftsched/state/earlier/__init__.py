@@ -3,7 +3,8 @@
 During a rolling upgrade, this code must make exactly the same writes as the old releases. The golden logs in
 `tests/released/`, which were recorded with those releases, check that. These modules call it:
 
-* `commands/table.py` selects the commands: `fire` and `firing`, `lease`, `acknowledge`, `fail`, `ensure` and `retention`.
+* `commands/table.py` selects the commands: `fire` and `firing`, `lease`, `acknowledge`, `fail`, `ensure` and
+  `retention`.
 * `context.py` selects the classes in `executions`, `feed`, `interning`, `names` and `scheduler/`.
 * `commands/set_level.py` calls `retirements` once, when the cluster reaches level 3.
 

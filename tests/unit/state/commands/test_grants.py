@@ -2,10 +2,13 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
 from raftsched.model import levels
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken, PermissionDenied
 from raftsched.model.grants import OVERLAPPING_MAX, end_ms, token_hash
+from raftsched.model.limits import DAY_MS
 from raftsched.state.results import Done
 from raftsched.v1.access_pb2 import (
     ACCESS_MODE_ENFORCE,
@@ -117,3 +120,26 @@ def test_level_2_has_no_grants(tmp_path: Path) -> None:
     node.do(put("api", "a"))
     assert not node.machine.access.by_name
     node.machine.close()
+
+
+def test_an_expired_grant_goes_after_a_month_or_when_its_place_is_needed(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftsched.model.grants.GRANTS_MAX", 4)
+    everyone, person = (PutGrant(grant=Grant(name=name, kind=GRANT_KIND_PERSON, role=ROLE_EDITOR)) for name in "*P")
+    node.want(Done, everyone)
+    for command in (person, put("a", "a"), put("b", "b")):
+        command.grant.expire_time.FromMilliseconds(node.now_ms + 1)
+        node.want(Done, command)
+    node.refused(InvalidField, put("c", "c"))
+    node.advance(30 * DAY_MS)
+    node.want(Done, put("c", "c"))
+    node.reclaim_all()
+    assert set(node.machine.access.by_name) == set("*Pbc")
+    node.advance(1)
+    node.reclaim_all()
+    # Without the expired grant, the person would get the role of everyone.
+    assert set(node.machine.access.by_name) == set("*Pc")
+    node.want(Done, RevokeGrant(name="*"))
+    node.reclaim_all()
+    assert set(node.machine.access.by_name) == {"c"}

@@ -175,7 +175,7 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "retry_now": {"job": 0, "execution": failed.executions[0]},
         "replay_dead_letters": dead_letters,
         "discard_dead_letters": dead_letters,
-        "reclaim": {"executions": 0},
+        "reclaim": {"executions": 2},
         "resume_queue": {"queue": _NAME},
         "delete_calendar": {"replaced": calendars.version(node, _NAME)},
         "replace_ticks": {"rules": {"time_zone_database": "2099a"}},

@@ -55,6 +55,8 @@ SNOOZED = ExecutionState.SNOOZED
 ALL_SHARDS = range(keys.SHARDS)
 # The tables that keep rows after all jobs are deleted: interned rows, and data that belongs to no job.
 NOT_OF_JOBS = {
+    # Retention drops its stale rows when they come due.
+    "expiry",
     "feed",
     "schedules",
     "schedule_ids",

@@ -236,7 +236,7 @@ def test_dead_letters_do_not_block_the_deletion_of_newer_executions(node: Node, 
     node.want(JobCancelled, command_pb2.CancelJob(job=1))
     node.advance(31 * DAY_MS)
     node.reclaim_all(**AGE)
-    assert (kept(node), len(node.table("jobs"))) == ([3, 12, 13], 1)
+    assert (kept(node), len(node.table("jobs"))) == ([3, 13], 1)
     node.refused(IllegalTransition, command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids([3])))
     node.do(command_pb2.DeleteJob(job=1))
     assert (kept(node), node.table("dead_letters")) == ([], [])
@@ -354,7 +354,7 @@ def test_a_scan_continues_past_executions_that_stay(node: Node, session: int) ->
     assert kept(node) == list(range(1, 51))
 
 
-def test_a_pass_is_due_when_something_has_expired_or_a_pass_is_in_progress(node: Node, session: int) -> None:
+def test_a_step_is_due_when_something_has_expired_or_the_default_count_changes(node: Node, session: int) -> None:
     def due(**settings: int) -> bool:
         return node.machine.reclaim_is_due(RetentionSettings(**settings), node.now_ms)
 
@@ -371,7 +371,7 @@ def test_a_pass_is_due_when_something_has_expired_or_a_pass_is_in_progress(node:
     node.advance(23 * DAY_MS)
     assert (due(), due(age_ms=0), due(age_ms=0, executions=1)) == (True, False, True)
     node.reclaim(2, **AGE)
-    assert due(age_ms=0)
+    assert (due(), due(age_ms=0)) == (True, False)
     node.reclaim_all(**AGE)
     assert not due()
 
@@ -443,8 +443,7 @@ def test_thousands_of_dead_letters_stay_and_are_all_replayed_in_batches(many: No
     assert (node.table("executions"), node.table("jobs")) == ([], [])
 
 
-def test_old_executions_are_deleted_even_if_the_scan_for_per_job_ages_never_ends(node: Node) -> None:
-    """Executions fire as fast as retention scans them, as in a busy cluster, so the pass never ends."""
+def test_old_executions_are_deleted_as_fast_as_new_ones_fire(node: Node) -> None:
     session = node.open_session(ttl_ms=LONG_MS)
     node.create(due_ms=START_MS, retention_age_ms=1_000)
     for _ in range(60):
