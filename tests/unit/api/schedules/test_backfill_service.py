@@ -8,6 +8,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.retention import RetentionSettings
 from raftsched.v1 import backfill_pb2, backfill_pb2_grpc, execution_pb2, job_pb2
 from tests.unit.api.support import START_MS, Api, refused
 
@@ -70,7 +71,8 @@ async def test_ticks_older_than_the_history_are_counted_as_passed_over(api: Api)
         api.core.now_ms += HOUR_MS
         api.core.fire()
         api.core.succeed(api.core.lease(api.core.open_session()))
-    api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100, executions=1)))
+    while api.core.machine.reclaim_is_due(RetentionSettings(executions=1), api.core.now_ms):
+        api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100, executions=1)))
     end_ms = api.core.now_ms
     # It is unknown whether the ticks before the oldest retained execution have run.
     assert await preview(api, job, START_MS - DAY_MS, end_ms) == (27, 27)

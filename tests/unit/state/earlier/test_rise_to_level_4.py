@@ -96,7 +96,8 @@ def history(node: Node, seed: int, rises_at: int) -> list[object]:
         seen += [report(node, rng, leases) for _ in range(4)]
         node.advance(rng.choice((800, 4_000)))
         node.renew(session, *[token for token, _ in leases])
-        node.reclaim_all(age_ms=20_000)
+        # Tokens depend on the number of entries, so both levels get one step.
+        node.reclaim(age_ms=20_000)
         seen += visible(node)
     node.check()
     return [*seen, events(node)]
