@@ -39,7 +39,7 @@ MAY_REMAIN = {
         "meta:access_mode meta:lanes_by_namespace meta:*_of_level_ meta:leader_started meta:membership "
         "meta:announced_member meta:retired_names meta:rewind meta:shard_owners"
     ),
-    "single rows of background work": "meta:compacted meta:reclaim_aside meta:reclaimed_until meta:retention",
+    "single rows of background work": "meta:compacted meta:max_executions meta:reclaimed_until meta:retention",
     "logs with a size limit": "feed bulk_actions alerts:x",
     "windows of time, where new entries evict old ones": (
         "queue_history meta:refused Refusals._known Queues.total_rates Machine.job_metrics"
@@ -56,7 +56,8 @@ _MOST_ROUNDS = 5_000
 def check(machine: Machine, *, deletes: bool) -> dict[str, int]:
     """Empties the machine, and returns the sizes of what should not have remained, by name.
 
-    With `deletes`, jobs are deleted. Otherwise they are cancelled, and retention must remove them.
+    With `deletes`, jobs are deleted. Otherwise they are cancelled, and retention must remove them. Steps that
+    failed upstream without ever running must go without a cancel.
     """
     ending = _Ending(machine)
     ending.end_jobs(deletes=deletes)
@@ -87,7 +88,7 @@ class _Ending(Node):
         for job in sorted(self._jobs(), reverse=True):
             if deletes:
                 self._must(command_pb2.DeleteJob(job=job))
-            else:
+            elif self.job(job).state != rows.JOB_UPSTREAM_FAILED or self.job(job).last_execution:
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
         self._run_until_idle()
         for key, _ in self.table("dead_letters") if not deletes else ():
@@ -127,6 +128,9 @@ class _Ending(Node):
         ports = {"machine": self.machine, "submit": self._submit, "clock": self}
         self._run_until_idle(ReclaimLoop(settings=RetentionSettings(), **ports), SweepLoop(**ports))
         assert not self.machine.schedules_to_extend(self.now_ms)
+
+    def wall_ms(self) -> int:
+        return self.now_ms
 
     def monotonic(self) -> float:
         return self._monotonic_s

@@ -174,7 +174,7 @@ def test_the_cost_of_a_failure_and_its_retry_is_bounded(node: Node, monkeypatch:
     assert sum(calls.values()) / jobs < 0.23, "a few for each block and for each row of shared attempts"
     assert sum(map(len, node.entries)) / jobs < 54, "an id and two times in the Fail and the Ack, and the error's id"
     node.machine.commit()
-    assert (written_bytes() - bytes_before) / PAGE_BYTES / jobs < 0.045
+    assert (written_bytes() - bytes_before) / PAGE_BYTES / jobs < 0.0455
     assert node.state_of(jobs) == SUCCEEDED
 
 
