@@ -138,7 +138,8 @@ def _follow_retention(world: World) -> None:
         if job.spec.retention and has_schedule(job.spec) and not any(job in one.upstreams for one in present):
             # A downstream that is created later cannot distinguish these ticks from ticks that ran before it existed.
             job.skipped.clear()
-        is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)
+        is_dead = job.state == "UPSTREAM_FAILED" and any(one.id not in world.seen.jobs for one in job.upstreams)
+        is_over = (job.is_cancelled or job.has_fired or is_dead) and all(one.is_removed for one in job.executions)
         job.is_gone = is_over and job.id not in world.seen.jobs
 
 
