@@ -25,11 +25,15 @@ from raftsched.state.rules.retention.ages import Defaults, corrected_ms, default
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import beyond_gap
+from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Check, Timing
 
 # The largest budget, in rows. More would delay the commands behind this one in the log.
 MAX_ROWS = 5_000
+# A sweep reads every job and execution. Above this many, retention requests one only for about each SWEEP_EVERY-th part
+# of them that it has removed. The cost of sweeping then follows the removals, and the garbage stays a small fraction.
+SWEPT_AT_ONCE, SWEEP_EVERY = 4_000, 8
 
 
 def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclaimed:
@@ -41,7 +45,9 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
+        before = _count_ever_removed(context)
         removed += _Step(context, defaults, limit).run()
+        _request_sweep(context, before)
     # Removed jobs leave work in the dependency queue, which may add checks for their downstreams.
     has_more = is_due(context, command, context.now_ms) or (removed > 0 and not context.graph.is_empty)
     due_ms, _ = _first_check(context, defaults.age_ms, context.now_ms) or (context.now_ms, b"")
@@ -79,6 +85,22 @@ def has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb
         or (oldest_ms is not None and 0 < settings.request_id_age_ms < now_ms - oldest_ms)
         or audit.has_old(context, settings.audit_age_ms, settings.audit_records, now_ms)
     )
+
+
+def _count_ever_removed(context: ApplyContext) -> int:
+    """Returns how many jobs and executions the cluster has removed in its life."""
+    executions = int.from_bytes(context.writer.get(context.tables.meta, meta_keys.META_REMOVED) or b"")
+    return executions + context.state.jobs - job_table.count(context.writer)
+
+
+def _request_sweep(context: ApplyContext, removed_before: int) -> None:
+    """Requests a sweep if the count of removals has passed a multiple of the period."""
+    removed = _count_ever_removed(context)
+    stored = context.state.jobs + context.state.executions - removed
+    # The period is a power of two, so that its multiples stay in place while the store's size varies.
+    period = 1 if stored <= SWEPT_AT_ONCE else 1 << (stored // SWEEP_EVERY).bit_length()
+    if removed // period != removed_before // period:
+        context.catalog.marks.note_reference_dropped()
 
 
 def _adopt_max_executions(context: ApplyContext, default: int) -> None:

@@ -9,6 +9,7 @@ import pytest
 from raftsched.dispatch.worker_messages import lease_batch
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands import retention
 from raftsched.state.results import Done, JobChanged, Leased, Reclaimed, Rejected
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2, limit_pb2
@@ -257,3 +258,21 @@ def test_a_replica_that_restarts_at_every_step_stays_equal(node: Node, tmp_path:
         other.reopen()
     assert other.machine.digest == node.machine.digest
     other.machine.close()
+
+
+def test_retention_requests_sweeps_in_proportion_to_its_removals(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "SWEPT_AT_ONCE", 100)
+    (lasting, *_), session = node.create(300, due_ms=node.now_ms + 60 * MINUTE_MS), node.open_session()
+    leased = node.run(session, 64)
+    node.ack(leased.token, leased.executions)
+    node.advance(MINUTE_MS)
+    sweep(node)
+    swept_after = []
+    for count in range(1, 65):
+        assert node.want(Reclaimed, command_pb2.Reclaim(limit=1, age_ms=1_000)).removed == 1
+        if node.machine.sweep_is_due():
+            swept_after.append(count)
+            sweep(node)
+    assert swept_after == [32, 64]
+    delete(node, lasting)
+    assert node.machine.sweep_is_due()

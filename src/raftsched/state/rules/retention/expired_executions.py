@@ -151,7 +151,7 @@ class _Examination:
     def _remove(self) -> None:
         context, gone = self._context, self._gone
         self._gaps.write()
-        remove_executions(context, list(gone), list(gone.values()))
+        remove_executions(context, list(gone), list(gone.values()), sweeps=False)
         closed, to_check = {}, set()
         for execution_key, execution_row in gone.items():
             job_row = self._jobs[job_key := execution_row[rows.EXECUTION_JOB]]
@@ -159,7 +159,7 @@ class _Examination:
                 closed[job_key] = job_row
             elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
                 to_check.add(keys.unpack_id(job_key))
-        remove_closed_jobs(context, closed, gone)
+        remove_closed_jobs(context, closed, gone, sweeps=False)
         expiry.check_now(context, Check.JOBS, sorted(to_check))
 
 

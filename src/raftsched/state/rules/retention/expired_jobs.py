@@ -50,7 +50,7 @@ class JobExaminer:
         for job_key in self._dead:
             operation_queue.wake_retirement(self._context, job_key)
         if self._dead:
-            remove_closed_jobs(self._context, self._dead, {})
+            remove_closed_jobs(self._context, self._dead, {}, sweeps=False)
         return len(self._dead) + self._removed_ranges
 
     def _keep(self, job_row: bytes) -> int:

@@ -1,4 +1,7 @@
-"""Deletes executions and jobs together with their dependent rows, such as attempts, payloads and index entries."""
+"""Deletes executions and jobs together with their dependent rows, such as attempts, payloads and index entries.
+
+A deletion requests a sweep for unused profiles and names, unless the caller passes `sweeps=False` and decides itself.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -29,13 +32,16 @@ _OF_EXECUTIONS = (keys.EXTRA_OUT_OF_ORDER, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
-def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
+def remove_executions(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], *, sweeps: bool = True
+) -> None:
     """Deletes finished executions with their attempts, output, progress, results and payloads. The keys must ascend.
 
     A later execution of the job may still point to a deleted one. The history then ends there, unless the caller writes
     a gap row (executions/gaps.py).
     """
-    context.catalog.marks.note_reference_dropped()
+    if sweeps:
+        context.catalog.marks.note_reference_dropped()
     context.executions.delete(execution_keys)
     tables = context.tables
     for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
@@ -61,7 +67,9 @@ def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     remove_closed_jobs(context, {job_key: job_row}, {})
 
 
-def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
+def remove_closed_jobs(
+    context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes], *, sweeps: bool = True
+) -> None:
     """Deletes finished or cancelled jobs that have no executions left. `jobs` maps their keys to their rows.
 
     `last_rows` has the rows of the executions that were just deleted, by key. The jobs' skip records stay until a
@@ -70,7 +78,8 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     job_keys = sorted(jobs)
     retired.relink_around(context, [key for key in job_keys if jobs[key][rows.JOB_NAME_BYTES] != rows.NO_NAME])
     declarations.on_jobs_removed(context, jobs, last_rows)
-    context.catalog.marks.note_reference_dropped()
+    if sweeps:
+        context.catalog.marks.note_reference_dropped()
     job_table.delete(context.writer, job_keys)
     expiry.on_jobs_removed(context, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
