@@ -13,7 +13,8 @@ from tests.reference.operations import OPERATIONS
 
 # Seed 18 replays with and without progress. In seed 22, an execution is released, fails, and still gets its retry.
 # Seed 10 pauses a backfill, and closes a job's next tick. In seed 68, steps overlap that share only a job name.
-SEEDS = (*range(1, 7), 10, 17, 18, 22, 68)
+# In seed 71, retention keeps a declared job that can never run.
+SEEDS = (*range(1, 7), 10, 17, 18, 22, 68, 71)
 # The first seed that detects the mutant. The search continues from here if the random draws change.
 FIRST_MUTANT_SEED = 3
 

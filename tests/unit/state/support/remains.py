@@ -27,6 +27,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands.calendars import unpack_calendar
 from raftsched.state.machine import Machine
 from raftsched.state.results import Rejected, Result
+from raftsched.state.rules.jobs.declarations import would_be_recreated
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declarations
 from raftsched.v1 import access_pb2
@@ -88,11 +89,16 @@ class _Ending(Node):
         for job in sorted(self._jobs(), reverse=True):
             if deletes:
                 self._must(command_pb2.DeleteJob(job=job))
-            elif self.job(job).state != rows.JOB_UPSTREAM_FAILED or self.job(job).last_execution:
+            elif not self._is_dead_step(job):
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
         self._run_until_idle()
         for key, _ in self.table("dead_letters") if not deletes else ():
             self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+
+    def _is_dead_step(self, job: int) -> bool:
+        row, job_key = self.job(job), keys.pack_id(job)
+        is_declared = would_be_recreated(self.machine._context, job_key, self._row("jobs", job_key))
+        return row.state == rows.JOB_UPSTREAM_FAILED and not row.last_execution and not is_declared
 
     def delete_resources(self) -> None:
         """Deletes what the manual says is kept until somebody deletes it."""

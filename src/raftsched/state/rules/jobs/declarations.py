@@ -11,9 +11,11 @@ from collections.abc import Mapping
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import expiry
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
+from raftsched.store.records.expiry_rows import Check
 from raftsched.v1 import apply_pb2
 
 # The most remembered one-offs without an owner. Those with an owner stay until it prunes them, by a deployment that no
@@ -55,6 +57,8 @@ def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
         _unindex_step(context, job_key, job_row)
+        if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+            expiry.check_now(context, Check.JOBS, [keys.unpack_id(job_key)])
 
 
 def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, retiring_key: bytes) -> None:
@@ -74,6 +78,15 @@ def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration
     named = get_declaration(context.writer, declared_keys.workflow_name(workflow))
     declared = get_declaration(context.writer, declared_keys.key_of(named)) if named is not None else None
     return declared if declared is not None and declared.id == workflow else None
+
+
+def would_be_recreated(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the next deployment would create this unfired job again, if retention removed it."""
+    if workflow := context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)):
+        declared = of_workflow(context, keys.unpack_id(workflow))
+        return declared is not None and not declared.has_run
+    declared = get_declaration(context.writer, _key_of_job(context, job_row))
+    return declared is not None and declared.id == keys.unpack_id(job_key)
 
 
 def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:

@@ -10,7 +10,7 @@ from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
-from raftsched.state.rules.jobs import operation_queue
+from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.retention.ages import UPSTREAM_SKIPS_KEPT_MS, Defaults, is_scheduled_upstream, skips_since_ms
 from raftsched.state.rules.retention.max_executions import CutoffFinder, cutoff_for, is_counting
@@ -123,6 +123,7 @@ class JobExaminer:
             context.executions.get(newest) is not None
             or Gaps(context).is_any_left(job_key, newest)
             or overlap_queue.of_job(context, job_key, 1)
+            or declarations.would_be_recreated(context, job_key, job_row)
             or self._may_revive(job_key)
         )
 
