@@ -21,7 +21,7 @@ from raftsched.state.rules import audit, expiry
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.retention import expired_executions, reindexing
-from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of
+from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of, past_ms
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import beyond_gap
@@ -221,8 +221,9 @@ class _Step:
         context, key = self._context, keys.pack_id(session)
         value = context.writer.get(context.tables.sessions, key)
         if value is not None and not (row := rows.SessionRow.unpack(value)).open:
-            if 0 < self._defaults.age_ms <= context.now_ms - row.ended_ms:
+            ended_ms = past_ms(context, row.ended_ms)
+            if 0 < self._defaults.age_ms <= context.now_ms - ended_ms:
                 self._removed_sessions += context.writer.delete(context.tables.sessions, key)
             else:
-                expiry.add_check(context, Timing.AFTER_DEFAULT_AGE, row.ended_ms, Check.SESSIONS, [session])
+                expiry.add_check(context, Timing.AFTER_DEFAULT_AGE, ended_ms, Check.SESSIONS, [session])
         return 1

@@ -149,8 +149,9 @@ def on_upstream_failed(context: ApplyContext, job_key: bytes, job_row: bytes) ->
         check_job_at_age(context, job_key, job_row, context.now_ms)
 
 
-def on_upstream_removed(context: ApplyContext, downstreams: Sequence[bytes]) -> None:
-    found = job_table.get_many(context.writer, downstreams)
+def check_upstream_failed(context: ApplyContext, job_keys: Sequence[bytes]) -> None:
+    """Call when an upstream or a declaration no longer keeps these jobs, in case they are UPSTREAM_FAILED."""
+    found = job_table.get_many(context.writer, job_keys)
     failed = [keys.unpack_id(key) for key, job_row in found if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED]
     check_now(context, Check.JOBS, failed)
 

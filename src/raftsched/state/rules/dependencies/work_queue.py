@@ -321,7 +321,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     gone = _with_prefix(context, tables.edges, job_key, max(limit, 1))
     if gone:
         writer.delete_many(tables.edges, gone)
-        expiry.on_upstream_removed(context, [edge[keys.ID_BYTES :] for edge in gone])
+        expiry.check_upstream_failed(context, [edge[keys.ID_BYTES :] for edge in gone])
         return len(gone)
     workflow = workflows.job_removed(context, work.job)
     if workflow is not None:

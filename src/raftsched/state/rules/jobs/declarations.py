@@ -15,7 +15,6 @@ from raftsched.state.rules import expiry
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, with_prefix
-from raftsched.store.records.expiry_rows import Check
 from raftsched.v1 import apply_pb2
 
 # The most remembered one-offs without an owner. Those with an owner stay until it prunes them, by a deployment that no
@@ -57,8 +56,7 @@ def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
         forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
         _unindex_step(context, job_key, job_row)
-        if job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
-            expiry.check_now(context, Check.JOBS, [keys.unpack_id(job_key)])
+        expiry.check_upstream_failed(context, [job_key])
 
 
 def index_retired_steps(context: ApplyContext, declared: command_pb2.Declaration, retiring_key: bytes) -> None:
@@ -116,6 +114,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
         if declared is not None and not declared.has_run:
             declared.has_run = True
             put(context, declared)
+            expiry.check_upstream_failed(context, id_columns.pack_id_range(declared.id, declared.count))
 
 
 def on_workflow_removed(context: ApplyContext, workflow: int) -> None:

@@ -40,6 +40,11 @@ def corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> i
     return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
 
 
+def past_ms(context: ApplyContext, time_ms: int) -> int:
+    """Returns the time of a past event. If a clock rewind has left it in the future, the time of the rewind counts."""
+    return context.rewind.to_ms if time_ms > context.now_ms else time_ms
+
+
 def end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
     """Returns the time from which the execution's age counts: its end, as the worker reported it.
 
@@ -47,8 +52,7 @@ def end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) ->
     """
     fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
     if keys.unpack_id(execution_key) <= context.rewind.last_execution:
-        times_ms = (fired_ms, leased_ms, ended_ms)
-        return max(context.rewind.to_ms if time_ms > context.now_ms else time_ms for time_ms in times_ms)
+        return max(past_ms(context, time_ms) for time_ms in (fired_ms, leased_ms, ended_ms))
     return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
 
 

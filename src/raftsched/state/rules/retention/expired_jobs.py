@@ -2,6 +2,9 @@
 
 A job is *dead* if it has no execution and can never get one: it is cancelled, or it is UPSTREAM_FAILED and the
 upstreams whose replay could revive it are gone. Other jobs go with their last execution (expired_executions.py).
+
+An UPSTREAM_FAILED job stays while the next deployment would create it again. The new job might even run, because the
+failures of its upstreams may be forgotten.
 """
 
 from itertools import islice
@@ -12,7 +15,13 @@ from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap_queue
-from raftsched.state.rules.retention.ages import UPSTREAM_SKIPS_KEPT_MS, Defaults, is_scheduled_upstream, skips_since_ms
+from raftsched.state.rules.retention.ages import (
+    UPSTREAM_SKIPS_KEPT_MS,
+    Defaults,
+    is_scheduled_upstream,
+    past_ms,
+    skips_since_ms,
+)
 from raftsched.state.rules.retention.max_executions import CutoffFinder, cutoff_for, is_counting
 from raftsched.state.rules.retention.removal import remove_closed_jobs
 from raftsched.store import id_columns, keys, rows
@@ -109,10 +118,14 @@ class JobExaminer:
         """Whether the job is dead and has reached its retention age. Adds a check if it is too young."""
         context, state, newest = self._context, job_row[rows.JOB_STATE], job_row[rows.JOB_LAST_EXECUTION]
         if state == rows.JOB_CANCELLED and newest == keys.NO_EXECUTION:
-            since_ms = rows.number_at(job_row, rows.JOB_CANCELLED_MS)
+            since_ms = past_ms(context, rows.number_at(job_row, rows.JOB_CANCELLED_MS))
         elif state == rows.JOB_UPSTREAM_FAILED:
             since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UPSTREAM_FAILED))
-            since_ms = keys.unpack_id(since or job_row[rows.JOB_CREATED_MS])
+            if since is None:
+                # Earlier levels did not record when the job entered this state, so its age counts from now.
+                expiry.on_upstream_failed(context, job_key, job_row)
+                return False
+            since_ms = past_ms(context, keys.unpack_id(since))
         else:
             return False
         age_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).retention_age_ms or self._defaults.age_ms

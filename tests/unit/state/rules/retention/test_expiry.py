@@ -212,3 +212,30 @@ def test_a_jobs_own_age_counts_from_a_rewind(node: Node) -> None:
         node.advance(by_ms)
         node.reclaim_all()
         assert kept(node) == left
+
+
+def test_the_age_of_dead_jobs_and_sessions_counts_from_a_rewind(node: Node) -> None:
+    node.advance(YEAR_MS)
+    graph = Graph(node)
+    jobs = graph.create([[], [0]], due_ms=node.now_ms + YEAR_MS)
+    node.do(command_pb2.CancelJob(job=jobs[0]))
+    node.do(command_pb2.CloseSession(session=graph.session))
+    node.rewind(YEAR_MS)
+    node.tick()
+    for by_ms, left in ((DAY_MS - 1, (jobs, 1)), (1, ([], 0))):
+        node.advance(by_ms)
+        node.reclaim_all(age_ms=DAY_MS)
+        assert (jobs_of(node), len(node.table("sessions"))) == left
+
+
+def test_an_old_step_that_failed_just_before_level_4_stays_for_its_retention_age(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3)
+    root, step = Graph(node).create([[], [0]], due_ms=node.now_ms + YEAR_MS)
+    node.advance(5 * DAY_MS)
+    node.do(command_pb2.DeleteJob(job=root))
+    node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
+    for by_ms, left in ((0, [step]), (DAY_MS - 1, [step]), (1, [])):
+        node.advance(by_ms)
+        node.reclaim_all(age_ms=DAY_MS)
+        assert jobs_of(node) == left
+    node.machine.close()
