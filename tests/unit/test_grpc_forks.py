@@ -18,8 +18,22 @@ def threads_in_a_fork() -> int:
         return int(subprocess.check_output(["true"], preexec_fn=report, timeout=DEADLINE_S))
 
 
-def test_a_fork_of_the_test_process_has_one_thread() -> None:
-    assert threads_in_a_fork() == 1
+def last_line_of(script: str) -> bytes:
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
+    command, root = [sys.executable, "-c", script], Path(__file__).parents[2]
+    return subprocess.check_output(command, env=environment, cwd=root, timeout=DEADLINE_S).splitlines()[-1]
+
+
+def test_a_fork_of_a_test_process_has_one_thread() -> None:
+    # The process is new, because `preexec_fn`, unlike `user=`, also runs Python's fork hooks. Those of a TracerProvider
+    # from an earlier test start threads.
+    script = f"""if True:
+        import pytest
+        assert pytest.main(["--collect-only", "-p", "no:cacheprovider", {__file__!r}]) == 0
+        from {__name__} import threads_in_a_fork
+        print(threads_in_a_fork())
+    """
+    assert last_line_of(script) == b"1"
 
 
 def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
@@ -30,6 +44,4 @@ def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
         Worker.run = lambda _: print(threads_in_a_fork())
         main(["worker", "--shell"])
     """
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
-    command, root = [sys.executable, "-c", script], Path(__file__).parents[2]
-    assert subprocess.check_output(command, env=environment, cwd=root, timeout=DEADLINE_S) == b"1\n"
+    assert last_line_of(script) == b"1"
