@@ -17,6 +17,7 @@ from raftsched.client import (
     Retention,
     WorkflowSpec,
 )
+from raftsched.client.errors import WorkflowNotFound
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns, keys
 from raftsched.store.records import feed_rows
@@ -81,7 +82,7 @@ async def test_retention_turns_no_failure_into_a_success(
 
 
 async def test_a_failed_workflow_does_not_read_cancelled_after_retention(api: Api, sdk: Client) -> None:
-    await create(sdk, step("a"), step("b", "a"))
+    await create(sdk, step("a"), step("b", "a", retention=Retention(max_age=1_000 * MINUTE)))
     run_all(api, failing=["a"])
     await sdk.discard([1])
     expire(api)
@@ -89,6 +90,10 @@ async def test_a_failed_workflow_does_not_read_cancelled_after_retention(api: Ap
         "SKIPPED: NO_RECORD UPSTREAM_FAILED",
         "COMPLETED",
     )
+    api.core.now_ms += 1_000 * 60_000
+    expire(api)
+    with pytest.raises(WorkflowNotFound):
+        await run(sdk)
 
 
 @pytest.mark.parametrize("root", EACH_MINUTE)
