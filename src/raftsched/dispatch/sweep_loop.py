@@ -21,6 +21,8 @@ REMOVING_WAIT_S = 0.01
 FAILED_WAIT_S = 1.0
 # The pause after InternProfiles. Its profiles are unused until their batch arrives, so a sweep would undo its work.
 INTERNED_WAIT_S = 2.0
+# One sweep makes at most this many such pauses, so that a stream of batches cannot starve it.
+MOST_INTERNED_WAITS = 5
 # A step that removes nothing is *fruitless*. The pause after a sweep is about twenty times as long as its fruitless
 # steps took, and at least LEAST_PAUSE_S.
 LEAST_PAUSE_S = 10.0
@@ -52,8 +54,8 @@ class SweepLoop:
         self._fruitless_steps = 0
         # The rows that the current sweep has removed.
         self._removed = 0
-        # The last InternProfiles for which the loop has paused.
-        self._interned_index = 0
+        # The last InternProfiles for which the loop has paused, and the number of such pauses since the last sweep.
+        self._interned_index = self._interned_waits = 0
 
     def step(self, now_s: float) -> float | None:
         """Proposes the next step if it is due.
@@ -63,7 +65,9 @@ class SweepLoop:
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         if not self._in_flight and self._machine.sweep_is_due():
-            if (index := self._machine.interned_ahead_index()) != self._interned_index:
+            index = self._machine.interned_ahead_index()
+            if index != self._interned_index and self._interned_waits < MOST_INTERNED_WAITS:
+                self._interned_waits += 1
                 self._interned_index, self._not_before_s = index, now_s + INTERNED_WAIT_S
                 return INTERNED_WAIT_S
             self._in_flight = True
@@ -84,5 +88,5 @@ class SweepLoop:
         if self._removed:
             logger.info("removed unused profiles, schedules and names", extra={"rows": self._removed})
         pause_s = max(LEAST_PAUSE_S, PAUSE_PER_FRUITLESS_STEP_S * self._fruitless_steps)
-        self._fruitless_steps = self._removed = 0
+        self._fruitless_steps = self._removed = self._interned_waits = 0
         return pause_s

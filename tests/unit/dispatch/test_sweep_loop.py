@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, SCANNING_WAIT_S, SweepLoop
+from raftsched.dispatch.sweep_loop import FAILED_WAIT_S, LEAST_PAUSE_S, MOST_INTERNED_WAITS, SCANNING_WAIT_S, SweepLoop
 from raftsched.model.errors import NoQuorum
 from raftsched.state.results import Reclaimed, Rejected, Result
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
@@ -48,3 +48,15 @@ def test_a_sweep_waits_for_the_batch_whose_profiles_were_just_interned() -> None
     assert not submitted.commands
     loop.step(now_s + wait_s)
     assert submitted.commands
+
+
+def test_a_stream_of_batches_delays_each_sweep_only_a_few_times() -> None:
+    clock, submitted, views = ManualClock(), Submitted(), Views(sweep_due=True)
+    loop = SweepLoop(machine=views, submit=submitted, clock=clock)
+    for proposes in 2 * ([False] * MOST_INTERNED_WAITS + [True] * 3):
+        clock.now_s += LEAST_PAUSE_S
+        views.interned_index += 1
+        loop.step(clock.now_s)
+        assert bool(submitted.waiting) == proposes
+        if proposes:
+            submitted.resolve(Reclaimed(1, done=len(submitted.commands) == 3))
