@@ -1,4 +1,4 @@
-"""Compiles the small C libraries that tests preload into nodes."""
+"""Compiles the small C libraries that tests preload into nodes and the browser."""
 
 import functools
 import shutil

@@ -1,11 +1,15 @@
 """Starts the system's Chromium for Playwright."""
 
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 
+import pytest
 from playwright.sync_api import Browser, sync_playwright
 
+from tests.cluster.preloaded import compiled
 from tests.programs import require_program
 
 # These flags let the browser connect only to the nodes on this machine.
@@ -33,8 +37,12 @@ def require_chromium() -> str:
 def chromium() -> Iterator[Browser]:
     """Starts a headless Chromium. Playwright keeps an event loop running in this thread until the context exits."""
     path = require_chromium()
+    library, skip_reason = compiled(Path(__file__).with_name("netlink_shim.c"))
+    if skip_reason:
+        pytest.skip(skip_reason)
+    environment = {**os.environ, "LD_PRELOAD": str(library)}
     with (
         sync_playwright() as playwright,
-        closing(playwright.chromium.launch(executable_path=path, args=FLAGS)) as browser,
+        closing(playwright.chromium.launch(executable_path=path, args=FLAGS, env=environment)) as browser,
     ):
         yield browser
