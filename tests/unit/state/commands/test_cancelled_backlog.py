@@ -1,14 +1,16 @@
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.errors import JobFinished
 from raftsched.model.limits import HOUR_MS
 from raftsched.state.commands import cancelled_backlog
 from raftsched.state.results import JobCancelled
 from raftsched.state.rules.executions import unfinished
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node, cancel_command, minutely
 
@@ -90,3 +92,22 @@ def test_the_rise_to_level_4_ends_the_backlogs_of_earlier_cancels(tmp_path: Path
         assert is_over(node)
     finally:
         node.machine.close()
+
+
+def test_a_completed_job_is_cancelled_if_its_waiting_runs_lie_behind_finished_ones(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3)
+    with closing(node.machine):
+        (job,) = node.create(every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW, max_runs=3)
+        for _ in range(4):
+            node.fire()
+            node.advance(1_000)
+        token = node.lease(node.open_session(), 3).token
+        assert node.release(token, [1]) == node.ack(token, [2, 3]) == []
+        assert node.job(job).state == rows.JOB_COMPLETED
+        node.refused(JobFinished, cancel_command(job))
+        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+        node.want(JobCancelled, cancel_command(job))
+        for _ in range(5):
+            node.tick()
+        assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED, SUCCEEDED, SUCCEEDED]
+        assert is_over(node)

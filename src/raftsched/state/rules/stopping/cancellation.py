@@ -42,7 +42,9 @@ def find_cancellable(context: ApplyContext, job_key: bytes, job_row: bytes) -> C
     if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
     in_flight, has_older = unfinished.in_flight(context, job_key, job_row)
-    has_work = in_flight or predecessor_runs.has_stalled_queue(context, job_key)
+    # Only a search of the whole history can show that nothing is left.
+    may_have_older = has_older and context.level >= levels.LEVEL_4
+    has_work = in_flight or may_have_older or predecessor_runs.has_stalled_queue(context, job_key)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
     if is_over and not (context.level >= levels.LEVEL_3 and running_backfills(context.writer, job_key)):
         return None
