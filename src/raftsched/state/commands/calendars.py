@@ -46,7 +46,11 @@ def apply_delete_calendar(context: ApplyContext, command: command_pb2.DeleteCale
     if unpack_calendar(value)[0] != command.replaced:
         raise CalendarChanged(field="name")
     if context.ticks.rules.is_calendar_used(key):
-        raise CalendarInUse(field="name")
+        raise CalendarInUse(
+            "The schedule of a job uses the calendar. A job that was cancelled right after an outage uses it for a"
+            " moment longer, until its missed ticks are counted.",
+            field="name",
+        )
     context.writer.delete(context.tables.calendars, key)
     declared = declared_keys.declaration(apply_pb2.RESOURCE_KIND_CALENDAR, command.namespace, command.name)
     declarations.forget(context, declared)
