@@ -10,6 +10,7 @@ import pytest
 from raftsched.dispatch.tick_loop import TickLoop
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.errors import CalendarInUse
 from raftsched.model.limits import CATCH_UP_MAX, HOUR_MS
 from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
 from raftsched.state.results import Done, JobsCreated
@@ -17,6 +18,7 @@ from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
 from raftsched.v1.execution_pb2 import SKIP_REASON_CANCELLED, SKIP_REASON_CATCH_UP, SKIP_REASON_PAUSED
 from tests.unit.dispatch.support import ManualClock, Submitted
+from tests.unit.state.support import calendars
 from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minute, minutely
 from tests.unit.state.support.updates import etag, times, update
@@ -228,3 +230,31 @@ def test_jobs_of_an_earlier_level_keep_all_ticks_until_they_are_scanned(tmp_path
         for lookback in (LONGEST_LOOKBACK, Lookback(5, 7)):
             node.tick(limit=1)
             assert node.machine.schedules_to_extend(node.now_ms)[0].lookback == lookback
+
+
+@pytest.mark.parametrize("is_scanned", [True, False])
+def test_a_job_that_an_earlier_level_created_between_outages_loses_no_tick(tmp_path: Path, is_scanned: bool) -> None:
+    node = Node(tmp_path, level=levels.LEVEL_3)
+    with closing(node.machine):
+        (old,) = create(node, ticks_ms=minutely(64))
+        come_back(node, 2_000)
+        (new,) = create(node, ticks_ms=minutely(64, first=2_000))
+        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+        come_back(node, MONTH)
+        if not is_scanned:
+            node.do(*proposed(node))
+        node.tick()
+        assert catch_up(node) < 100
+        assert (node.skipped(old), node.skipped(new)) == ([skip(1, MONTH - 1)], [skip(2_001, MONTH - 1)])
+
+
+def test_a_cancelled_job_uses_its_calendar_until_its_missed_ticks_are_counted(node: Node) -> None:
+    node.do(calendars.put("2030-01-01"))
+    (job,) = node.want(JobsCreated, calendars.job_with("closed", version=calendars.version(node))).job_ids
+    catch_up(node)
+    come_back(node, MONTH)
+    node.do(command_pb2.CancelJob(job=job))
+    delete = command_pb2.DeleteCalendar(namespace="default", name="closed", replaced=calendars.version(node))
+    assert "until its missed ticks are counted" in str(node.refused(CalendarInUse, delete))
+    catch_up(node)
+    node.want(Done, delete)

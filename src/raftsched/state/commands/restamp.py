@@ -68,7 +68,7 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Starts the scan of jobs at the rise to level 4, to note their lookbacks (rules/occurrences/outages.py)."""
+    """Starts the scan of jobs at the rise to level 4, to note lookbacks and pins (rules/occurrences/outages.py)."""
     if context.writer.entries(context.tables.schedules):
         context.writer.put(context.tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS, b"")
         context.writer.put(context.tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
@@ -88,7 +88,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     found = list(islice(job_table.scan(writer, place), limit + 1))
     following = found.pop()[0] if len(found) > limit else None
     if writer.get(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is not None:
-        _note_lookbacks(context, found)
+        _note_needed_ticks(context, found)
         if following is None:
             writer.delete(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS)
     changed = _change_cutoffs(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
@@ -111,11 +111,13 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     context.due.put_jobs(moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
-def _note_lookbacks(context: ApplyContext, jobs: Iterable[tuple[bytes, bytes]]) -> None:
+def _note_needed_ticks(context: ApplyContext, jobs: Iterable[tuple[bytes, bytes]]) -> None:
     for job_key, job_row in jobs:
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in rows.TICKING_STATES:
             settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-            outages.note_settings(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), settings)
+            schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+            outages.note_settings(context, schedule, settings)
+            outages.pin(context, schedule, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
             outages.note_downstreams(context, job_row[rows.JOB_SCHEDULE], job_key)
 
 

@@ -62,7 +62,7 @@ class ScheduleNeed:
     # How long before their ticks the schedule's jobs can be due, because of jitter.
     early_ms: int
     # These say which ticks of an outage must be stored; see rules/occurrences/outages.py. `pin_ms` is the earliest pin
-    # after the table's last tick, or keys.MAX_MS.
+    # after the table's last tick, or keys.MAX_MS. It equals `last_tick_ms` if no tick may be omitted.
     lookback: Lookback
     pin_ms: int
 
@@ -111,6 +111,10 @@ class TickTables:
         schedule = self._catalog.schedule(keys.pack_small_id(number))
         last_ms = self.last(number)
         is_known = self._writer.get(self._tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is None
+        pin_ms = next((pin_ms for pin_ms in self._pins_ms(number) if pin_ms > last_ms), keys.MAX_MS)
+        if not is_known and any(with_prefix(self._writer, self._tables.awaiting_ticks, keys.pack_small_id(number))):
+            # A job of an earlier level may have started at any time after the table's end, and has no pin yet.
+            pin_ms = last_ms
         return ScheduleNeed(
             number,
             schedule.message,
@@ -118,7 +122,7 @@ class TickTables:
             self.rules.of(number),
             self.early_ms(number),
             self._lookback(number) if is_known else LONGEST_LOOKBACK,
-            next((pin_ms for pin_ms in self._pins_ms(number) if pin_ms > last_ms), keys.MAX_MS),
+            pin_ms,
         )
 
     def use(self, schedule: Schedule, jobs: int) -> int:

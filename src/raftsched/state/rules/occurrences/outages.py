@@ -10,7 +10,8 @@ Omitted ticks have numbers but no rows, so a range of ticks can be counted only 
 A *join* is a job with several upstreams. If its roots have different schedules, one root may run an old tick, and the
 join must know whether the others have skipped that tick or never had it. Such schedules get the longest lookback.
 
-Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback.
+Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback. At the rise to level 4, a
+scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts.
 """
 
 from collections.abc import Iterable
