@@ -91,9 +91,21 @@ class _Ending(Node):
                 self._must(command_pb2.DeleteJob(job=job))
             elif not self._is_dead_step(job):
                 self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
-        self._run_until_idle()
+        self._cancel_started_steps()
         for key, _ in self.table("dead_letters") if not deletes else ():
             self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+
+    def _cancel_started_steps(self) -> None:
+        """Cancels the spared steps that have got a run since, which would otherwise wait for a worker for ever.
+
+        A recurring step that is UPSTREAM_FAILED gets no new ticks, but the end of an upstream still decides old ones.
+        """
+        self._run_until_idle()
+        while started := [
+            job for job, row in self._jobs().items() if row.state == rows.JOB_UPSTREAM_FAILED and row.last_execution
+        ]:
+            self._must(command_pb2.CancelJob(job=max(started)))
+            self._run_until_idle()
 
     def _is_dead_step(self, job: int) -> bool:
         row, job_key = self.job(job), keys.pack_id(job)
@@ -105,6 +117,7 @@ class _Ending(Node):
         for job, row in self._jobs().items():
             if row.state == rows.JOB_COMPLETED:
                 self._must(command_pb2.DeleteJob(job=job))
+        self._cancel_started_steps()
         for key, value in self.table("calendars"):
             namespace, name = key.decode().split("\0")
             self._must(command_pb2.DeleteCalendar(namespace=namespace, name=name, replaced=unpack_calendar(value)[0]))
