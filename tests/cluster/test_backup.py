@@ -116,15 +116,16 @@ def test_a_backup_from_the_last_surviving_node_becomes_a_new_cluster(cluster: Cl
 
 
 @pytest.mark.soak
-def test_a_removed_node_makes_a_backup_only_if_it_alone_is_named(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_removed_node_makes_no_backup(cluster: Cluster, tmp_path: Path) -> None:
     nodes = list(cluster.addresses.values())
     command("cluster", "remove", 3, nodes=nodes)
     until(lambda: cluster.node(3).status().health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER, "node 3 knows its removal")
     for number in (1, 2):
         cluster.nodes[number].kill()
     backup = ("cluster", "backup", "--without-quorum", tmp_path / "last.backup")
-    assert "since its removal" in " ".join(command(*backup, nodes=nodes, exit_code=5).output.split())
-    command(*backup, nodes=[cluster.addresses[3]])
+    for named in (nodes, [cluster.addresses[3]]):
+        assert "since its removal" in " ".join(command(*backup, nodes=named, exit_code=5).output.split())
+    assert not (tmp_path / "last.backup").exists()
     cluster.exclude(3)
     for number in (1, 2):
         cluster.nodes[number].start()

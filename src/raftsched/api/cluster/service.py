@@ -31,7 +31,7 @@ from raftsched.api.jobs.messages import optional_duration, optional_timestamp, t
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import grants, levels
-from raftsched.model.errors import BackupNotRead, NodeNotReady, RaftschedError
+from raftsched.model.errors import BackupNotRead, NodeNotReady, NotAMember, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
@@ -196,6 +196,11 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 )
             # After a restart or a repair, the node may still be replaying its log.
             await self._gate.wait_for_index(job_pb2.ReadOptions(min_index=known.commit_index), context)
+            if (await self._core.status()).health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
+                raise NotAMember(
+                    f"Node {known.node_id} is no longer a member, and lacks all changes since its removal."
+                    " Take the backup from a member."
+                )
         else:
             # The backup must include every write that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)

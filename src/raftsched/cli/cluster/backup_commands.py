@@ -64,7 +64,7 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
     whether the backup is complete.
 
     With --without-quorum, the most up-to-date running node makes the backup. Changes committed just before the majority
-    was lost may be missing. A node that has lost its own data refuses.
+    was lost may be missing. A node that has lost its own data, or was removed, refuses.
 
     \b
     Examples:
