@@ -28,6 +28,8 @@ x-admin: &admin
 
 x-settings: &settings
   <<: *admin
+  # A restore needs a new name.
+  RAFTSCHED_CLUSTER_ID: raftsched
   RAFTSCHED_PEERS: 1=node-1:7100 2=node-2:7100 3=node-3:7100
   RAFTSCHED_CLUSTER_SECRET_FILE: /etc/raftsched/node/cluster.secret
   RAFTSCHED_AUTH_ADMIN_TOKEN_FILE: /etc/raftsched/node/admin.token

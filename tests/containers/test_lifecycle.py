@@ -163,7 +163,7 @@ def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(
     assert jobs > 30
 
 
-def test_the_compose_file_runs_a_job(runtime: Runtime) -> None:
+def test_the_compose_file_runs_a_job_and_is_restored(runtime: Runtime) -> None:
     services = compose_services()
 
     def container(name: str) -> Container:
@@ -179,12 +179,15 @@ def test_the_compose_file_runs_a_job(runtime: Runtime) -> None:
         ]
         return Container(name, [word.replace("$$", "$") for word in words], spec.get("environment", {}), mounts)
 
+    def wait_for_health() -> None:
+        check = runtime.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
+        until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", TIMEOUT_S)
+
     finish(runtime, container("secrets"))
     for name in ("node-1", "node-2", "node-3"):
         runtime.start(container(name))
         runtime.publish(name, container(name))
-    check = runtime.inside(container("node-1"), *services["node-1"]["healthcheck"]["test"][1:])
-    until(lambda: subprocess.run(check, capture_output=True, check=False).returncode == 0, "health", TIMEOUT_S)
+    wait_for_health()
     finish(runtime, container("worker-token"))
     for name in ("schedules-token", "schedules"):
         finish(runtime, container(name))
@@ -192,3 +195,20 @@ def test_the_compose_file_runs_a_job(runtime: Runtime) -> None:
     until(lambda: "ticked" in worker.tail(), "the scheduled task runs", TIMEOUT_S)
     runtime.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
     wait_for_work(runtime)
+
+    # The manual's steps for a backup and a restore.
+    nodes, data = [container(f"node-{number}") for number in (1, 2, 3)], "/var/lib/raftsched/data"
+    backup = subprocess.check_output(runtime.inside(nodes[0], "raftsched", "cluster", "backup", "-"))
+    runtime.running["sender"].kill()
+    for one in (container("worker"), *nodes):
+        runtime.stop(one)
+    for node in nodes:
+        output_of(*runtime.inside(node, "mv", "-T", data, "/var/lib/raftsched/old"))
+    restore = runtime.inside(nodes[0], "raftsched", "restore", "-", f"--data={data}", "--id=1", "--cluster-id=second")
+    subprocess.run(restore, input=backup, check=True)
+    for node in nodes:
+        runtime.start(replace(node, variables={**node.variables, "RAFTSCHED_CLUSTER_ID": "second"}))
+        runtime.publish(node.name, node)
+    wait_for_health()
+    finish(runtime, container("worker-token"))
+    assert "double" in output_of(*runtime.inside(nodes[0], "raftsched", "job", "list", "--json"))
