@@ -24,7 +24,7 @@ from raftsched.state.rules.retention import expired_executions, reindexing
 from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of, past_ms
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.table import beyond_gap
+from raftsched.store.executions.table import beyond_gap, count_removed
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.expiry_rows import ANY, CHECK_KEY, WAITER_KEY, Check, Timing
@@ -89,8 +89,7 @@ def has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb
 
 def _count_ever_removed(context: ApplyContext) -> int:
     """Returns how many jobs and executions the cluster has removed in its life."""
-    executions = int.from_bytes(context.writer.get(context.tables.meta, meta_keys.META_REMOVED) or b"")
-    return executions + context.state.jobs - job_table.count(context.writer)
+    return count_removed(context.writer) + context.state.jobs - job_table.count(context.writer)
 
 
 def _request_sweep(context: ApplyContext, removed_before: int) -> None:

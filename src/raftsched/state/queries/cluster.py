@@ -7,6 +7,7 @@ from raftsched.store import keys, rows
 from raftsched.store.due import reading
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
+from raftsched.store.executions.table import count_removed
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import access_pb2, cluster_pb2
@@ -42,10 +43,8 @@ class WorkerRecord:
 
 
 def counts(view: View) -> Counts:
-    tables = view.tables
-    removed = view.get(tables.meta, meta_keys.META_REMOVED)
-    executions = view.state().executions - (keys.unpack_id(removed) if removed is not None else 0)
-    return Counts(job_table.count(view), executions, view.entries(tables.dead_letters))
+    executions = view.state().executions - count_removed(view)
+    return Counts(job_table.count(view), executions, view.entries(view.tables.dead_letters))
 
 
 def backup_contents(view: View) -> cluster_pb2.BackupContents:

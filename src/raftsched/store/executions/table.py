@@ -17,6 +17,7 @@ from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.blocks import Block
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
+from raftsched.store.meta import meta_keys
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
@@ -138,3 +139,8 @@ def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
     returned execution may have been removed too. Returns NO_EXECUTION at the end of the list.
     """
     return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION
+
+
+def count_removed(reader: Reader) -> int:
+    """Returns how many executions the cluster has removed in its life."""
+    return int.from_bytes(reader.get(reader.tables.meta, meta_keys.META_REMOVED) or b"")

@@ -22,7 +22,7 @@ from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.cache import ExecutionCache
 from raftsched.store.executions.pointers import FEWEST_ENTRIES, STATUS_BITS, Pointers
-from raftsched.store.executions.table import ExecutionReader, in_order
+from raftsched.store.executions.table import ExecutionReader, count_removed, in_order
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
@@ -182,9 +182,8 @@ class Executions(ExecutionReader):
     def delete(self, execution_keys: Sequence[bytes]) -> None:
         """Deletes executions, which must exist and be in order of id."""
         self._remove(execution_keys)
-        meta = self._writer.tables.meta
-        before = int.from_bytes(self._writer.get(meta, meta_keys.META_REMOVED) or b"")
-        self._writer.put(meta, meta_keys.META_REMOVED, keys.pack_id(before + len(execution_keys)))
+        removed = count_removed(self._writer) + len(execution_keys)
+        self._writer.put(self._writer.tables.meta, meta_keys.META_REMOVED, keys.pack_id(removed))
 
     def _remove(self, execution_keys: Sequence[bytes]) -> None:
         self.flush()
