@@ -82,9 +82,11 @@ def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None
 
 
 def request_id(given: str | None) -> str:
-    """Returns the caller's request id, or a random one for None. Raises InvalidField for an empty id."""
+    """Returns the caller's request id, or a random one for None. Raises InvalidField for an empty or unencodable id."""
     if given is not None and not (isinstance(given, str) and given):
         raise InvalidField("must be a non-empty string; omit it to have one generated", field="request_id")
+    if given and not given.isascii() and given.encode(errors="replace").decode() != given:
+        raise InvalidField("has a lone surrogate; use text that UTF-8 can encode", field="request_id")
     return uuid.uuid4().hex if given is None else given
 
 

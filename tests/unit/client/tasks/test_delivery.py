@@ -10,6 +10,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from raftsched.client import (
     DisksNearlyFull,
+    InvalidField,
     NameTaken,
     NoQuorum,
     OutcomeUnknown,
@@ -56,6 +57,18 @@ async def test_a_refused_job_costs_no_other_and_a_retryable_one_is_repeated() ->
         node.refusals["b"] = create_error(Code.UNAVAILABLE, "NO_QUORUM")
         assert await deliver(node, "abcd") == (["c", "d", "b"], {"a": NameTaken})
         assert [len(request.requests) for request in node.requests] == [4, 1]
+
+
+def test_an_unencodable_request_id_is_refused_before_its_send_is_deferred() -> None:
+    app = Worker()
+    sends = app.sender = Collected()
+    note = app.task(name="note")(lambda: None)
+    with pytest.raises(InvalidField, match=r"^request_id: "):
+        note.using(request_id="caf\udce9").send()
+    with pytest.raises(InvalidField, match=r"^request_id: "):
+        app.send_many([note.prepare()], request_id="caf\udce9")
+    note.using(request_id="café").send()
+    assert [one.request_id for one in sends] == ["café"]
 
 
 def test_a_deferred_job_keeps_the_upstream_jobs_that_it_was_sent_with() -> None:
