@@ -39,7 +39,7 @@ class ThreadlessClient(SyncClient):
 
     @classmethod
     def like(cls, client: SyncClient) -> Self:
-        """Returns a client with the same settings. Each of the two reads what the other has written."""
+        """Returns a client with the same settings. Read-your-writes consistency holds across the two clients."""
         return cls(client._client._pool.target, client.namespace, client._timeout_s, lambda: client)
 
     @property

@@ -49,7 +49,8 @@ class JobMetrics:
     """One node's metrics about jobs. The state machine counts on the core thread, and a scrape reads from another.
 
     Each meter's `most` bounds its number of label sets, which keeps a scrape below 1,000 series. In further label sets,
-    the first `names` labels are replaced by a placeholder.
+    the first `names` labels are replaced by a placeholder. For example, `finished` has `most=70, names=2`: from its
+    71st label set on, it replaces the handler and the queue, and keeps only the outcome.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,9 @@
-"""Finds the turns of *eased* lanes: those whose concurrency key has capacity, but is shared by many tenants.
+"""Unthrottles lanes one tenant at a time, if many tenants wait for the same concurrency key.
 
-Such a lane stays throttled for each tenant until that tenant's turn. Opening it for all of them would be wasted: the
-first may use up the key, and the lease would then have to throttle all the others again.
+A lane is a tenant's subqueue for one handler, namespace and concurrency key, and has the same id in every tenant. The
+id is *eased* if its key may have capacity again, but its lanes are still throttled. Each is unthrottled only when the
+round-robin reaches its tenant. That avoids a thundering herd: the first tenant may use up the key, and the lease would
+then have to throttle all the other lanes again.
 """
 
 from bisect import bisect_right, insort
@@ -13,7 +15,9 @@ from raftsched.state.scheduler.tenant_queues import Kind, TenantQueue, TenantQue
 
 
 class EasedLanes:
-    """The eased lanes of one priority during one lease, which visits the tenants in order. None is eased meanwhile.
+    """The eased lanes of one priority during one lease, which visits the tenants in order.
+
+    No further lane becomes eased during the lease. `barred` has the kinds of lanes that the lease skips.
 
     A lane that the visited tenant lacks is *deferred* to the next tenant that has it. So a turn is cheap both if the
     tenants share all keys, and if each has only a few of them.
@@ -25,14 +29,18 @@ class EasedLanes:
         self._ready = ready
         self._barred = barred
         self._allowance = allowance
-        # Lane ids, in ascending order.
+        # The ids of the lanes to look for in the next tenant, in ascending order.
         self._current = sorted(ready.eased_lanes)
-        # Lane ids by tenant, and those tenants.
+        # The ids of the deferred lanes, by the next tenant that has them. `_deferred_to` has those tenants in order.
         self._deferred: dict[int, list[int]] = {}
         self._deferred_to = Ring()
 
     def next_tenant(self, position: int, other: int | None) -> int | None:
-        """Returns the first tenant after `position` that is `other`, or that may have an eased lane."""
+        """Returns the tenant that the round-robin visits after the tenant `position`.
+
+        `other` is the next tenant with an unthrottled lane. It is returned unless a tenant that may have an eased lane
+        comes before it.
+        """
         tenants = self._ready.waiting_tenants if self._current else self._deferred_to
         if not tenants.size:
             return other
@@ -48,7 +56,8 @@ class EasedLanes:
     def open_next(self, queue: TenantQueue, position: int) -> None:
         """Unthrottles the tenant's first eased lane after `position`.
 
-        For a throttled tenant it unthrottles all of them, so that they no longer count as leasable.
+        If the tenant's own limit is exhausted, this unthrottles all its eased lanes. `TenantQueues.leasable` counts an
+        eased lane as available work, but not an unthrottled lane of a throttled tenant.
         """
         ready, current = self._ready, self._current
         while current and queue.open_lanes.size < len(queue.lanes):
