@@ -76,9 +76,13 @@ def awaited_jobs(context: ApplyContext, awaited: Awaited, jobs: Sequence[int]) -
 
 
 def wake(context: ApplyContext, job: int, number: int = ANY, awaited: Awaited = Awaited.RUN) -> None:
-    cursor, prefix = context.writer.cursor(context.tables.expiry), waiters_of(awaited, job, number)
-    if cursor.set_range(prefix) and cursor.key().startswith(prefix):
+    if _has_rows(context, waiters_of(awaited, job, number)):
         check_now(context, Check.WAITERS, (job, awaited, 0 if number == ANY else number, 0, number))
+
+
+def _has_rows(context: ApplyContext, prefix: bytes) -> bool:
+    cursor = context.writer.cursor(context.tables.expiry)
+    return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
 def default_max_executions(context: ApplyContext) -> int:
@@ -99,7 +103,7 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
     if context.level < levels.LEVEL_4:
         return
     batch, columns, jobs = ended.batch, ended.columns, ended.batch["job"]
-    if awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist()):
+    if _has_rows(context, bytes((Awaited.RUN,))) and (awaited := awaited_jobs(context, Awaited.RUN, jobs.tolist())):
         for job, scheduled_for_ms in zip(jobs.tolist(), batch["scheduled_for_ms"].tolist(), strict=True):
             if job in awaited:
                 on_run_ended(context, job, scheduled_for_ms)

@@ -37,9 +37,8 @@ def note_settings(context: ApplyContext, schedule: Schedule, settings: command_p
     ticks = catch_up.max_ticks_to_run(settings)
     if settings.catch_up_window_ms:
         ticks = min(ticks, settings.catch_up_window_ms // SECOND_MS + 1)
-    lookback = Lookback(ticks, settings.jitter_ms)
-    if lookback != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.LEVEL_4:
-        context.ticks.widen_lookback(schedule.id, lookback)
+    if (ticks, settings.jitter_ms) != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.LEVEL_4:
+        context.ticks.widen_lookback(schedule.id, Lookback(ticks, settings.jitter_ms))
 
 
 def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
