@@ -95,6 +95,7 @@ class ReclaimLoop:
             request_id_age_ms=self._settings.request_id_age_ms,
             audit_age_ms=self._settings.audit_age_ms,
             audit_records=self._settings.audit_records,
+            event_age_ms=self._settings.event_age_ms,
         )
         self._submit(command_pb2.Command(reclaim=reclaim), LIMIT, self._on_result)
         return None

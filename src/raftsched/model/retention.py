@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from raftsched.model.errors import InvalidField
-from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS, RETENTION_AGE_MIN_MS, RETENTION_EXECUTIONS_MAX
+from raftsched.model.limits import DAY_MS, HOUR_MS, RETENTION_AGE_MAX_MS, RETENTION_AGE_MIN_MS, RETENTION_EXECUTIONS_MAX
 
 DEFAULT_AGE_MS = 30 * DAY_MS
 # A request is repeated within minutes, so a week is ample.
@@ -31,12 +31,17 @@ class RetentionSettings:
     # The maximum number of audit records; 0 means no limit. It applies separately to the creation of one-off jobs and
     # to all other changes.
     audit_records: int = DEFAULT_AUDIT_RECORDS
+    # How long the change feed and the resolved alerts are kept; with 0, only their sizes are limited.
+    event_age_ms: int = 0
 
     def __post_init__(self) -> None:
         for name in ("age_ms", "request_id_age_ms", "audit_age_ms"):
             age_ms = getattr(self, name)
             if age_ms and not RETENTION_AGE_MIN_MS <= age_ms <= RETENTION_AGE_MAX_MS:
                 raise InvalidField("must be 1 s to 10 years, or 0", field=f"retention.{name}")
+        # A much shorter age would remove events before even a connected reader has them.
+        if self.event_age_ms and not HOUR_MS <= self.event_age_ms <= RETENTION_AGE_MAX_MS:
+            raise InvalidField("must be 1 hour to 10 years, or 0", field="retention.event_age_ms")
         if not 0 <= self.executions <= RETENTION_EXECUTIONS_MAX:
             raise InvalidField(f"must be at most {RETENTION_EXECUTIONS_MAX:,}", field="retention.executions")
         if not 0 <= self.audit_records <= AUDIT_RECORDS_MAX:

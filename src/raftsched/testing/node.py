@@ -22,6 +22,7 @@ from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
+from raftsched.model.retention import RetentionSettings
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopCallbacks
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
@@ -153,8 +154,15 @@ class LocalNode:
     It is the leader as soon as it is created.
     """
 
-    def __init__(self, directory: Path, now_ms: int) -> None:
-        config = NodeConfig(node_id=1, data_dir=directory, listen=ADDRESS, peers={1: ADDRESS}, verify_every_ms=0)
+    def __init__(self, directory: Path, now_ms: int, retention: RetentionSettings | None = None) -> None:
+        config = NodeConfig(
+            node_id=1,
+            data_dir=directory,
+            listen=ADDRESS,
+            peers={1: ADDRESS},
+            verify_every_ms=0,
+            retention=retention or RetentionSettings(),
+        )
         self.loop = asyncio.get_running_loop()
         self._clock = _Clock(now_ms)
         self._hub: WorkerHub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))

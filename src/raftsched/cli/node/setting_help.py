@@ -67,6 +67,10 @@ SETTINGS_WITHOUT_OPTION = {
         "100000",
     ),
     "retention.audit_age": SettingHelp('How long audit records are kept; "0s" means forever.', '"365d"'),
+    "retention.event_age": SettingHelp(
+        'How long the change feed and the resolved alerts are kept, at least "1h"; "0s" limits only their sizes.',
+        '"0s"',
+    ),
     "retention.audit_records": SettingHelp(
         "How many audit records are kept; 0 means no limit. Records of the creation of one-off jobs are counted "
         "separately, with the same limit, so that they cannot push out the other records.",

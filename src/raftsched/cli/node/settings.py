@@ -423,6 +423,7 @@ _TABLES: dict[str, dict[str, _Reader]] = {
         "dead_letter_quota": _integer,
         "audit_age": _duration,
         "audit_records": _integer,
+        "event_age": _duration,
     },
 }
 

@@ -816,20 +816,22 @@ class FailedExecution(_message.Message):
     def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ...) -> None: ...
 
 class Reclaim(_message.Message):
-    __slots__ = ("limit", "age_ms", "executions", "request_id_age_ms", "audit_age_ms", "audit_records")
+    __slots__ = ("limit", "age_ms", "executions", "request_id_age_ms", "audit_age_ms", "audit_records", "event_age_ms")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     AUDIT_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     AUDIT_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    EVENT_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     limit: int
     age_ms: int
     executions: int
     request_id_age_ms: int
     audit_age_ms: int
     audit_records: int
-    def __init__(self, limit: _Optional[int] = ..., age_ms: _Optional[int] = ..., executions: _Optional[int] = ..., request_id_age_ms: _Optional[int] = ..., audit_age_ms: _Optional[int] = ..., audit_records: _Optional[int] = ...) -> None: ...
+    event_age_ms: int
+    def __init__(self, limit: _Optional[int] = ..., age_ms: _Optional[int] = ..., executions: _Optional[int] = ..., request_id_age_ms: _Optional[int] = ..., audit_age_ms: _Optional[int] = ..., audit_records: _Optional[int] = ..., event_age_ms: _Optional[int] = ...) -> None: ...
 
 class Sweep(_message.Message):
     __slots__ = ("limit",)

@@ -6,7 +6,7 @@ may override. Reclaim reads only what is due, from three sources. Each has its o
 * The checks of the expiry index (rules/expiry.py).
 * A cursor over execution ids, which ascend with time. It examines each execution once, at the default age. Most
   executions therefore never need a row in the index.
-* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records and grants.
+* The data that is ordered by time anyway: dedup keys, idempotency keys, audit records, grants and events.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +20,7 @@ from raftsched.state.results import Reclaimed
 from raftsched.state.rules import audit, expiry
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import idempotency_keys
-from raftsched.state.rules.retention import expired_executions, reindexing
+from raftsched.state.rules.retention import expired_executions, old_events, reindexing
 from raftsched.state.rules.retention.ages import Defaults, corrected_ms, defaults_of, past_ms
 from raftsched.state.rules.retention.expired_jobs import JobExaminer
 from raftsched.store import id_columns, keys, rows
@@ -42,6 +42,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     _adopt_max_executions(context, defaults.executions)
     removed = forget_keys(context, command, limit)
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
+    removed += old_events.forget_old(context, command.event_age_ms, limit)
     # No history is removed during the repair after a clock rewind, because the repair reads the history to find the
     # ticks that have run.
     if not context.rewind.phase:
@@ -59,6 +60,8 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
     if settings.executions != expiry.default_max_executions(context) or has_old_keys(context, settings, now_ms):
         return True
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
+        return True
+    if old_events.has_old(context, settings.event_age_ms, now_ms):
         return True
     return not context.rewind.phase and (
         reindexing.is_in_progress(context)

@@ -165,17 +165,26 @@ class Feed:
         row = feed_rows.pack_row(now_ms, [change.section() for change in self.changes])
         self.changes.clear()
         self._writer.put(table, keys.pack_id(index), row)
-        kept_after, size_bytes = self._head
-        size_bytes += len(row) + _ROW_OVERHEAD_BYTES
-        while size_bytes > KEEP_BYTES:
-            cursor = self._writer.cursor(table)
-            if not cursor.first():
-                raise ImpossibleState("the change feed has a size but no rows")
-            key, oldest = cursor.item()
-            self._writer.delete(table, key)
-            kept_after = max(kept_after, keys.unpack_id(key))
-            size_bytes -= len(oldest) + _ROW_OVERHEAD_BYTES
-        self._save(FeedHead(kept_after, size_bytes))
+        head = FeedHead(self._head.kept_after, self._head.size_bytes + len(row) + _ROW_OVERHEAD_BYTES)
+        while head.size_bytes > KEEP_BYTES:
+            head = self._drop_first(head)
+        self._save(head)
+
+    def drop_oldest(self, count: int) -> None:
+        head = self._head
+        for _ in range(count):
+            head = self._drop_first(head)
+        self._save(head)
+
+    def _drop_first(self, head: FeedHead) -> FeedHead:
+        """Deletes the oldest row, and returns the head without it."""
+        table = self._writer.tables.feed
+        cursor = self._writer.cursor(table)
+        if not cursor.first():
+            raise ImpossibleState("the change feed has a size but no rows")
+        key, oldest = cursor.item()
+        self._writer.delete(table, key)
+        return FeedHead(max(head.kept_after, keys.unpack_id(key)), head.size_bytes - len(oldest) - _ROW_OVERHEAD_BYTES)
 
     def _save(self, head: FeedHead) -> None:
         self._head = head
