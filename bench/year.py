@@ -1,6 +1,6 @@
 """Runs a year of a small company's load on a simulated clock, and checks that the node's costs stay level.
 
-    python -m bench.year [--months N]
+    python -m bench.year [--months N] [--default-retention]
 
 The exit code is 1 if the store's size, the memory or the CPU time per execution of any later month differs from that of
 the second month by more than `bound_percent`. docs/benchmark-methods.md describes the method.
@@ -22,20 +22,23 @@ from bench.support.company import START_MS, Company
 from bench.support.machine import describe_run
 from bench.support.memory import private_bytes
 from raftsched.model.limits import HOUR_MS
+from raftsched.model.retention import RetentionSettings
 from raftsched.store.environment import TABLE_NAMES
 
 BOUND_PERCENT = 10.0
 JUDGED = ("store_bytes", "memory_bytes", "cpu_us_per_execution")
 # A month is as long as the default retention, so the second month is the first that removes as much as it adds.
 MONTH_HOURS = 30 * 24
+# By default, the audit trail, the change feed and the resolved alerts take a year or more to fill under this load.
+KEEP_A_MONTH = RetentionSettings(audit_age_ms=MONTH_HOURS * HOUR_MS, event_age_ms=MONTH_HOURS * HOUR_MS)
 # The hours, counted from the start, in which the node is down: six in the fifth month, and a day in the ninth.
 OUTAGE_HOURS = frozenset([*range(3_117, 3_123), *range(6_010, 6_034)])
 
 Month = dict[str, Any]
 
 
-async def run(directory: Path, months: int) -> list[Month]:
-    company, measured = Company(directory), []
+async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_A_MONTH) -> list[Month]:
+    company, measured = Company(directory, retention), []
     try:
         for month in range(months):
             began_s, before = time.process_time(), company.ended
@@ -75,13 +78,15 @@ def drift_percent(months: Sequence[Month], figure: str) -> float:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--months", type=int, default=12, help="months of 30 days, at least 3 (12)")
+    parser.add_argument("--default-retention", action="store_true", help="do not limit the logs to 30 days")
     parser.add_argument("--data", type=Path, help="parent directory for the node's data (a temporary directory)")
     parser.add_argument("--out", type=Path, help="also write the JSON result to this directory")
     arguments = parser.parse_args()
     if arguments.months < 3:
         parser.error("--months must be at least 3, because later months are compared with the second")
+    retention = RetentionSettings() if arguments.default_retention else KEEP_A_MONTH
     with tempfile.TemporaryDirectory(prefix="raftsched-year-", dir=arguments.data) as directory:
-        months = asyncio.run(run(Path(directory), arguments.months))
+        months = asyncio.run(run(Path(directory), arguments.months, retention))
     drifts = {figure: drift_percent(months, figure) for figure in JUDGED}
     within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}
     result = {

@@ -3,6 +3,7 @@
 Every cycle of the load divides 30 days, so that all months have the same load.
 """
 
+import gc
 import random
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -24,6 +25,7 @@ from raftsched.client import (
 from raftsched.client.transport import stand_in
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS, HOUR_MS
+from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Leased, Rejected
 from raftsched.store import id_columns
 from raftsched.testing.channel import LocalChannel
@@ -46,10 +48,11 @@ class Company:
     node: LocalNode
     _client: Client
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, retention: RetentionSettings) -> None:
         # The executions that the worker has reported as succeeded, or as failed permanently.
         self.ended = 0
         self._directory = directory
+        self._retention = retention
         self._rng = random.Random(0)
         # Closes the node and its client. None while the node is down.
         self._running: AsyncExitStack | None = None
@@ -73,10 +76,13 @@ class Company:
     async def stop(self) -> None:
         if self._running is not None:
             await self._running.aclose()
+            del self.node, self._client
         self._running, self._session = None, 0
 
     async def _start(self, now_ms: int) -> None:
-        self.node, self._running = LocalNode(self._directory, now_ms), AsyncExitStack()
+        # A real restart never has the old node and the new one in memory together.
+        gc.collect()
+        self.node, self._running = LocalNode(self._directory, now_ms, self._retention), AsyncExitStack()
         self._running.callback(self.node.core.close)
         self._running.callback(self.node.core.machine.commit)
         self._running.enter_context(stand_in.serving(stand_in.StandIn(lambda: LocalChannel(self.node), _TIMEOUT_S, "")))
