@@ -3,4 +3,5 @@
 * `expired_executions` and `expired_jobs` decide what goes, by the rules in `ages`. `removal` deletes the rows.
 * `max_executions` finds the cutoff for jobs that keep a fixed number of executions.
 * `reindexing` fills the expiry index from the store.
+* `old_events` limits the age of the change feed and of the resolved alerts.
 """
