@@ -7,16 +7,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { bytes, Client, json, PermanentError, Snooze, task, testExecution, text, Worker } from "raftsched";
 import { ResultEncoding } from "raftsched/v1/execution";
-import { LeaseBatchSchema } from "raftsched/v1/worker";
+import { LeaseBatchSchema, WorkerMessageSchema } from "raftsched/v1/worker";
 import { failureOf } from "../dist/cjs/failures.js";
 import { Batch } from "../dist/cjs/session/batch.js";
 import { Credit } from "../dist/cjs/session/credit.js";
 import { Leases } from "../dist/cjs/session/leases.js";
+import { LeaseStates, State } from "../dist/cjs/session/shared.js";
 import { tokenSource } from "../dist/cjs/token.js";
-import { decodeResult } from "../dist/cjs/values.js";
+import { decodeResult, NO_VALUE } from "../dist/cjs/values.js";
 import { FailureLog } from "../dist/cjs/worker/failure-log.js";
 
 const echo = task("echo");
@@ -203,4 +204,27 @@ test("a flood of failures is summarized, but a new kind is logged", () => {
   for (const kind of [...Array(100).fill("old"), "new"]) log.add(kind, () => kind);
   log.endPeriod();
   assert.deepEqual(lines.slice(59), ["old", "new", "40 more attempts failed: old"]);
+});
+
+test("outcomes in shared memory are reported under ids of any size, and failures only while they fit", () => {
+  const ids = [2n ** 32n - 1n, 2n ** 32n, 7n, 2n ** 64n - 1n, 8n, 9n];
+  const [posted, sent] = [[], []];
+  const leases = new Leases(1, new Credit(), (message) => posted.push(message));
+  leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, { executionIds: ids }))));
+  const states = new LeaseStates(ids.length, posted[0].states);
+  for (const [index, executionId] of ids.entries()) {
+    states.change(index, State.WAITING, State.RUNNING);
+    assert.ok(leases.onCancel({ token: 0n, executionId, question: 1n }));
+  }
+  for (const index of [0, 1]) states.succeed(index, NO_VALUE);
+  const fits = ["é", "ü", "é".repeat(50)].map((error, at) => states.fail(2 + at, { ...failureOf(""), error }));
+  assert.deepEqual(fits, [true, true, false]);
+  leases.collect();
+  leases.ackBuffer.flush([{ usable: true, send: (encoded) => sent.push(fromBinary(WorkerMessageSchema, encoded)) }]);
+  const [ack, fail] = sent.map(({ message }) => message.value);
+  assert.deepEqual(ack.leases[0].executionIds, ids.slice(0, 2));
+  assert.deepEqual(
+    fail.failures.flatMap((one) => [one.executionId, one.error]),
+    [ids[2], "é", ids[3], "ü"],
+  );
 });

@@ -77,7 +77,7 @@ export class AckBuffer {
     this.#unconfirmed.delete(sequence);
     const stale = new Set(staleExecutionIds);
     const isRejected = (one: Report) =>
-      !one.isInterim && !one.failure && stale.has(one.executionId) && !this.#repeated.has(one);
+      !one.isInterim && !one.failure && stale.has(BigInt(one.key)) && !this.#repeated.has(one);
     return stale.size && reports.filter(isRejected).length;
   }
 

@@ -15,6 +15,12 @@ import {
 
 const FIELDS = new Map(LeaseBatchSchema.fields.map(({ number, localName }) => [number, localName]));
 const KIND = JobKindSchema.field;
+const { LengthDelimited, Varint } = WireType;
+
+/** An execution's id as the key of a Map, which finds a small number much faster than a `bigint`. */
+export type IdKey = number | bigint;
+
+export const keyOf = (id: bigint): IdKey => (id < 1n << 32n ? Number(id) : id);
 
 export class Batch {
   /** The fields that are not columns. */
@@ -34,20 +40,12 @@ export class Batch {
   readonly #bytes: Buffer;
   readonly #view: DataView;
   #position = 0;
+  #shortestRunTimeoutMs?: number;
 
   constructor(readonly encoded: Uint8Array) {
     this.#bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length);
     this.#view = new DataView(encoded.buffer, encoded.byteOffset, encoded.length);
-    const others: Uint8Array[] = [];
-    while (this.#position < encoded.length) {
-      const start = this.#position;
-      const tag = this.#varint();
-      const length = this.#length(tag & 7);
-      const end = this.#position + length;
-      if (length < 0 || end > encoded.length) throw new RangeError("the LeaseBatch is truncated");
-      if (!this.#readColumn(FIELDS.get(tag >>> 3), end)) others.push(encoded.subarray(start, end));
-      this.#position = end;
-    }
+    const others = this.#readColumns();
     this.#kinds = Array(this.#kindBounds.length / 2);
     this.header = fromBinary(LeaseBatchSchema, Buffer.concat(others));
     this.upstreams = new Map(this.header.upstreams.map((one) => [one.executionId, one]));
@@ -57,8 +55,20 @@ export class Batch {
     return this.#executionIds.length;
   }
 
+  /** Infinity if no execution has a run timeout. This is much cheaper than decoding every kind. */
+  get shortestRunTimeoutMs(): number {
+    this.#shortestRunTimeoutMs ??= this.#readShortestRunTimeoutMs();
+    return this.#shortestRunTimeoutMs;
+  }
+
   executionId(index: number): bigint {
     return this.#view.getBigUint64(this.#executionIds[index] as number, true);
+  }
+
+  /** Returns `keyOf` the execution's id. */
+  executionKey(index: number): IdKey {
+    const at = this.#executionIds[index] as number;
+    return this.#view.getUint32(at + 4, true) ? this.executionId(index) : this.#view.getUint32(at, true);
   }
 
   jobId(index: number): bigint {
@@ -74,6 +84,22 @@ export class Batch {
   /** Returns a view into the batch's buffer. */
   payload(index: number): Uint8Array {
     return this.encoded.subarray(this.#payloadBounds[2 * index] ?? 0, this.#payloadBounds[2 * index + 1] ?? 0);
+  }
+
+  /** Returns the encoded fields that are not columns. */
+  #readColumns(): Uint8Array[] {
+    const { encoded } = this;
+    const others: Uint8Array[] = [];
+    while (this.#position < encoded.length) {
+      const start = this.#position;
+      const tag = this.#varint();
+      const length = this.#length(tag & 7);
+      const end = this.#position + length;
+      if (length < 0 || end > encoded.length) throw new RangeError("the LeaseBatch is truncated");
+      if (!this.#readColumn(FIELDS.get(tag >>> 3), end)) others.push(encoded.subarray(start, end));
+      this.#position = end;
+    }
+    return others;
   }
 
   /** Reads a field's values up to `end`, whether they are packed or not. Returns false if it is not a column. */
@@ -95,6 +121,23 @@ export class Batch {
 
   #readNumbers(column: number[], end: number): void {
     while (this.#position < end) column.push(this.#varint());
+  }
+
+  #readShortestRunTimeoutMs(): number {
+    let shortestMs = Infinity;
+    for (let bound = 0; bound < this.#kindBounds.length; bound += 2) {
+      const end = this.#kindBounds[bound + 1] as number;
+      for (this.#position = this.#kindBounds[bound] as number; this.#position < end; ) {
+        const tag = this.#varint();
+        if (tag >>> 3 === KIND.runTimeoutMs.number) {
+          shortestMs = Math.min(shortestMs, this.#varint() || Infinity);
+          break;
+        }
+        const length = this.#length(tag & 7);
+        this.#position += length;
+      }
+    }
+    return shortestMs;
   }
 
   #readKind(start: number, end: number): JobKind {
@@ -132,12 +175,20 @@ export class Batch {
 
   /** Moves to the start of a field's value, and returns the value's length. */
   #length(type: WireType): number {
-    if (type === WireType.LengthDelimited) return this.#varint();
-    return new BinaryReader(this.encoded.subarray(this.#position)).skip(type).length;
+    if (type === LengthDelimited) return this.#varint();
+    if (type !== Varint) return new BinaryReader(this.encoded.subarray(this.#position)).skip(type).length;
+    let end = this.#position;
+    while (this.#view.getUint8(end) >= 128) end++;
+    return end + 1 - this.#position;
   }
 
+  /** Most values have one byte. This method is small, because the compiler copies it into each of its callers. */
   #varint(): number {
-    const start = this.#position;
+    const byte = this.#view.getUint8(this.#position++);
+    return byte < 128 ? byte : this.#longVarint(--this.#position);
+  }
+
+  #longVarint(start: number): number {
     let value = 0;
     for (let scale = 1, byte = 128; byte >= 128; scale *= 128) {
       byte = this.#view.getUint8(this.#position++);

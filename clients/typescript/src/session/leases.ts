@@ -3,7 +3,7 @@
 import { ExecutionStopped, failureOf, Shutdown, type StopReason } from "../failures.js";
 import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
-import type { Batch } from "./batch.js";
+import { type Batch, type IdKey, keyOf } from "./batch.js";
 import { nowMs } from "./clock.js";
 import type { Credit } from "./credit.js";
 import { LeaseStates, type Outcome, State, type ToHandlers } from "./shared.js";
@@ -34,7 +34,7 @@ const STOP_REASONS: Partial<Record<CancelReason, Stop>> = {
 /** The outcome is set when the lease ends. If it has neither a result nor a failure, its result is in shared memory. */
 export interface Lease extends Outcome {
   readonly serial: number;
-  readonly executionId: bigint;
+  readonly key: IdKey;
   readonly batch: HeldBatch;
   readonly index: number;
   /** Whether the outcome is in the ack buffer, or the lease was abandoned. Its handler may still be running. */
@@ -74,7 +74,7 @@ export class Leases {
   #nextSerial = 0;
   /** When a lease last left `#waiting`. */
   #advancedMs = 0;
-  readonly #byId = new Map<bigint, Lease>();
+  readonly #byId = new Map<IdKey, Lease>();
   readonly #batches = new Set<HeldBatch>();
   /** The leases that were cancelled before their handlers started, as "token/id", each with the time of the cancel. */
   readonly #declined = new Map<string, number>();
@@ -107,6 +107,7 @@ export class Leases {
       // The leases behind this one have arrived no earlier.
       if (waitedMs < MIN_WAIT_MS) break;
       if (waitedMs >= (isFull ? STALL_MS : MAX_WAIT_MS)) return true;
+      if (waitedMs < batch.received.shortestRunTimeoutMs * RUN_TIMEOUT_SHARE) continue;
       const { runTimeoutMs } = batch.received.kind(index);
       if (runTimeoutMs && waitedMs >= Number(runTimeoutMs) * RUN_TIMEOUT_SHARE) return true;
     }
@@ -120,10 +121,9 @@ export class Leases {
     const firstSerial = this.#nextSerial;
     this.#batches.add(batch);
     for (let index = 0; index < received.size; index++) {
-      const executionId = received.executionId(index);
       this.#add({
         serial: this.#nextSerial++,
-        executionId,
+        key: received.executionKey(index),
         batch,
         index,
         ended: false,
@@ -137,7 +137,7 @@ export class Leases {
 
   /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
   onCancel({ token, executionId, question, reason }: CancelExecution): boolean {
-    const found = this.#byId.get(executionId);
+    const found = this.#byId.get(keyOf(executionId));
     const lease = found?.batch.token === token ? found : undefined;
     const requested = reason === CancelReason.REQUESTED;
     if (!lease || this.#withdraw(lease)) {
@@ -167,7 +167,7 @@ export class Leases {
 
   /** Catches up with what the handler thread has written to shared memory. */
   collect(): void {
-    for (const lease of this.running.values()) if (this.#collectResult(lease)) this.running.delete(lease.serial);
+    for (const lease of this.running.values()) if (this.#collectOutcome(lease)) this.running.delete(lease.serial);
     this.#advance();
     if (this.#next) this.#waiting = this.#waiting.slice(this.#next);
     this.#next = 0;
@@ -251,7 +251,7 @@ export class Leases {
         lease.startedOver = stream;
         const startedMs = exactMs - (exactMs % 10);
         if (!started.has(startedMs)) started.set(startedMs, []);
-        started.get(startedMs)?.push({ token: batch.token, executionIds: [lease.executionId] });
+        started.get(startedMs)?.push({ token: batch.token, executionIds: [BigInt(lease.key)] });
       }
     }
     for (const [startedMs, all] of started) {
@@ -265,8 +265,8 @@ export class Leases {
   }
 
   #add(lease: Lease): void {
-    const { batch, executionId } = lease;
-    const earlier = this.#byId.get(executionId);
+    const { batch, key } = lease;
+    const earlier = this.#byId.get(key);
     if (earlier && earlier.batch.token >= batch.token) {
       this.#withdraw(lease);
       return;
@@ -275,13 +275,13 @@ export class Leases {
       this.#abandon(earlier, "LEASE_LOST");
       this.#forget(earlier);
     }
-    if (this.#declined.size && this.#declined.has(`${batch.token}/${executionId}`)) {
+    if (this.#declined.size && this.#declined.has(`${batch.token}/${key}`)) {
       this.#withdraw(lease);
       this.#release(lease);
       return;
     }
     batch.held++;
-    this.#byId.set(executionId, lease);
+    this.#byId.set(key, lease);
     this.#waiting.push(lease);
   }
 
@@ -292,14 +292,16 @@ export class Leases {
       const lease = this.#waiting[this.#next] as Lease;
       const state = lease.batch.states.get(lease.index);
       if (state === State.WAITING) break;
-      if (state !== State.WITHDRAWN && !this.#collectResult(lease)) this.running.set(lease.serial, lease);
+      if (state !== State.WITHDRAWN && !this.#collectOutcome(lease)) this.running.set(lease.serial, lease);
     }
     if (this.#next > first) this.#advancedMs = nowMs();
   }
 
-  #collectResult(lease: Lease): boolean {
-    if (lease.batch.states.get(lease.index) !== State.SUCCEEDED) return false;
-    this.#onHandlerEnd(lease);
+  #collectOutcome(lease: Lease): boolean {
+    const { states } = lease.batch;
+    const state = states.get(lease.index);
+    if (state !== State.SUCCEEDED && state !== State.FAILED) return false;
+    this.#onHandlerEnd(lease, state === State.FAILED ? { failure: states.failure(lease.index) } : undefined);
     return true;
   }
 
@@ -343,13 +345,13 @@ export class Leases {
   }
 
   #forget(lease: Lease): void {
-    if (this.#byId.get(lease.executionId) !== lease) return;
-    this.#byId.delete(lease.executionId);
+    if (this.#byId.get(lease.key) !== lease) return;
+    this.#byId.delete(lease.key);
     lease.batch.held--;
   }
 
-  #release({ batch, executionId }: Lease): void {
-    batch.released.push(executionId);
+  #release({ batch, key }: Lease): void {
+    batch.released.push(BigInt(key));
     batch.releasedOver = undefined;
   }
 }

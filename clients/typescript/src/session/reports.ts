@@ -31,10 +31,10 @@ export function messageOf(sequence: bigint, reports: Report[]): Buffer {
   const { field } = isFail ? FailSchema : AckSchema;
   writer.nested(WorkerMessageSchema.field[isFail ? "fail" : "ack"], () => {
     writer.tag(field.sequence, WireType.Varint).varint(Number(sequence));
-    for (const { batch, executionId, progress } of reports.filter((report) => report.progress)) {
+    for (const { batch, key, progress } of reports.filter((report) => report.progress)) {
       writer.bytes(
         field.notes,
-        toBinary(NoteSchema, create(NoteSchema, { token: batch.token, executionId, progress })),
+        toBinary(NoteSchema, create(NoteSchema, { token: batch.token, executionId: BigInt(key), progress })),
       );
     }
     if (isFail) for (const report of reports) writer.nested(FailSchema.field.failures, () => writeFailure(report));
@@ -58,7 +58,7 @@ function writeCompleted({ token, states }: Lease["batch"], reports: Report[]): v
   const column = (name: keyof typeof field, write: (report: Report) => void) =>
     writer.nested(field[name], () => reports.forEach(write));
   writer.tag(field.token, WireType.Bit64).fixed64(token);
-  column("executionIds", ({ executionId }) => writer.fixed64(executionId));
+  column("executionIds", ({ key }) => writer.fixed64(key));
   for (const name of ["startedMs", "endedMs"] as const) {
     const times = states[name];
     column(name, ({ index }) => writer.varint(times[index] as number));
@@ -71,11 +71,11 @@ function writeCompleted({ token, states }: Lease["batch"], reports: Report[]): v
   });
 }
 
-function writeFailure({ batch, index, executionId, failure }: Report): void {
+function writeFailure({ batch, index, key, failure }: Report): void {
   const { field } = FailureSchema;
   const { error, errorClass = "", errorBases, permanent, snooze, retryAfterMs } = failure as FailureReport;
   writer.tag(field.token, WireType.Bit64).fixed64(batch.token);
-  writer.tag(field.executionId, WireType.Bit64).fixed64(executionId);
+  writer.tag(field.executionId, WireType.Bit64).fixed64(key);
   writer.tag(field.startedMs, WireType.Varint).varint(batch.states.startedMs[index] as number);
   // A stopped handler may still be running.
   writer.tag(field.endedMs, WireType.Varint).varint(batch.states.endedMs[index] || Date.now());

@@ -81,18 +81,20 @@ export class Liveness {
 /**
  * The states of a lease. From WAITING and from RUNNING, whichever thread is first decides:
  *
- * | From    | The handler thread  | The session thread |
- * |---------|---------------------|--------------------|
- * | WAITING | RUNNING             | WITHDRAWN          |
- * | RUNNING | SUCCEEDED, RETURNED | STOPPED            |
+ * | From    | The handler thread          | The session thread |
+ * |---------|-----------------------------|--------------------|
+ * | WAITING | RUNNING                     | WITHDRAWN          |
+ * | RUNNING | SUCCEEDED, FAILED, RETURNED | STOPPED            |
  *
- * SUCCEEDED has its result in shared memory. Every other handler that has begun ends with a "returned" message.
+ * SUCCEEDED and FAILED have their outcome in shared memory, because a message costs as much as several short
+ * executions. Every other handler that has begun ends with a "returned" message.
  */
 export enum State {
   WAITING,
   WITHDRAWN,
   RUNNING,
   SUCCEEDED,
+  FAILED,
   RETURNED,
   STOPPED,
 }
@@ -100,6 +102,8 @@ export enum State {
 const STOP_REASONS: StopReason[] = ["RUN_TIMEOUT", "LEASE_LOST", "REPLACED", "SHUTDOWN"];
 /** Each lease has this much room for its result's encoding, length and data. */
 const RESULT_BYTES = 64;
+/** A batch has this much room per lease for failures, which take about 1 KiB each and share the room. */
+const FAILURE_BYTES = 64;
 
 /** The shared state of a batch's leases, in columns. A value is written before the change of state that publishes it. */
 export class LeaseStates {
@@ -108,16 +112,23 @@ export class LeaseStates {
   readonly #states: Uint8Array;
   readonly #stopReasons: Uint8Array;
   readonly #results: Uint8Array;
+  /** Failures as JSON, and for each FAILED lease the start and the end of its own. */
+  readonly #failures: Buffer;
+  readonly #failureBounds: Uint32Array;
+  /** The used length of `#failures`, which only the handler thread knows. */
+  #failuresEnd = 0;
 
   constructor(
     size: number,
-    readonly memory = new SharedArrayBuffer(size * (18 + RESULT_BYTES)),
+    readonly memory = new SharedArrayBuffer(size * (26 + RESULT_BYTES + FAILURE_BYTES)),
   ) {
     this.startedMs = new Float64Array(memory, 0, size);
     this.endedMs = new Float64Array(memory, 8 * size, size);
-    this.#states = new Uint8Array(memory, 16 * size, size);
-    this.#stopReasons = new Uint8Array(memory, 17 * size, size);
-    this.#results = new Uint8Array(memory, 18 * size);
+    this.#failureBounds = new Uint32Array(memory, 16 * size, 2 * size);
+    this.#states = new Uint8Array(memory, 24 * size, size);
+    this.#stopReasons = new Uint8Array(memory, 25 * size, size);
+    this.#results = new Uint8Array(memory, 26 * size, RESULT_BYTES * size);
+    this.#failures = Buffer.from(memory, (26 + RESULT_BYTES) * size);
   }
 
   get(index: number): State {
@@ -150,6 +161,22 @@ export class LeaseStates {
       this.#results.set(data, at + 2);
     }
     return this.change(index, State.RUNNING, State.SUCCEEDED);
+  }
+
+  /** Returns false if shared memory has no room left for the failure, or the lease was stopped. */
+  fail(index: number, failure: FailureReport): boolean {
+    const text = JSON.stringify(failure);
+    const start = this.#failuresEnd;
+    if (start + Buffer.byteLength(text) > this.#failures.length) return false;
+    this.#failuresEnd += this.#failures.write(text, start);
+    this.#failureBounds[2 * index] = start;
+    this.#failureBounds[2 * index + 1] = this.#failuresEnd;
+    return this.change(index, State.RUNNING, State.FAILED);
+  }
+
+  failure(index: number): FailureReport {
+    const bounds = this.#failureBounds;
+    return JSON.parse(this.#failures.toString("utf8", bounds[2 * index], bounds[2 * index + 1]));
   }
 
   resultEncoding(index: number): Encoded["encoding"] {

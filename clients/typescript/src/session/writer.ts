@@ -35,9 +35,14 @@ export class Writer {
     return this;
   }
 
-  fixed64(value: bigint): void {
+  /** Writes a `bigint`, or a whole number below 2^32. */
+  fixed64(value: bigint | number): void {
     this.#reserve(8);
-    this.#view.setBigUint64(this.#length, value, true);
+    if (typeof value === "bigint") this.#view.setBigUint64(this.#length, value, true);
+    else {
+      this.#view.setUint32(this.#length, value, true);
+      this.#view.setUint32(this.#length + 4, 0);
+    }
     this.#length += 8;
   }
 

@@ -147,13 +147,17 @@ export class Runner {
     const { states, index } = attempt;
     states.endedMs[index] = wallMs();
     if (!result || attempt.progress || !states.succeed(index, result))
-      this.#postOutcome(attempt, result, unwrapShutdown(thrown));
-    else if (!this.liveness.swapAwake(true)) this.post({ kind: "wake" });
+      this.#reportOutcome(attempt, result, unwrapShutdown(thrown));
+    else this.#wakeSession();
     this.#running.delete(attempt.serial);
     this.#resume();
   }
 
-  #postOutcome(attempt: Attempt, value: Encoded | undefined, thrown: unknown): void {
+  #wakeSession(): void {
+    if (!this.liveness.swapAwake(true)) this.post({ kind: "wake" });
+  }
+
+  #reportOutcome(attempt: Attempt, value: Encoded | undefined, thrown: unknown): void {
     const { serial, states, index, progress } = attempt;
     const failure = value ? undefined : failureOf(thrown);
     // A handler that yields to the drain makes an orderly release too.
@@ -163,8 +167,11 @@ export class Runner {
       data: value.data.length ? new Uint8Array(value.data) : new Uint8Array(),
       encoding: value.encoding,
     };
-    states.change(index, State.RUNNING, State.RETURNED);
-    this.post({ kind: "returned", serial, progress, result, failure });
+    if (failure && !progress && states.fail(index, failure)) this.#wakeSession();
+    else {
+      states.change(index, State.RUNNING, State.RETURNED);
+      this.post({ kind: "returned", serial, progress, result, failure });
+    }
     const reason = states.stopReason(index);
     if (reason) this.onStop(serial, reason);
     else if (failure && !failure.snooze && !attempt.stopped)
