@@ -12,6 +12,7 @@ from tests.conformance import builds
 from tests.conformance.builds import shell
 from tests.conformance.running import running
 from tests.conformance.worker_cluster import WorkerCluster
+from tests.programs import require_program
 from tests.unit.pages import ROOT, code_blocks
 
 README = ROOT / "clients" / "typescript" / "README.md"
@@ -58,6 +59,7 @@ async def served(command: list[str], **variables: str) -> AsyncIterator[WorkerCl
 
 
 def test_the_unit_tests_pass(clone: Path) -> None:
+    require_program("openssl")
     shell("npm test", clone / "clients" / "typescript")
 
 

@@ -4,7 +4,7 @@ import { hostname, userInfo } from "node:os";
 import { type ChannelCredentials, type ChannelOptions, Client, Metadata } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
 import { checkOptions, type Shape } from "./options.js";
-import { credentialsSource, type Tls } from "./tls.js";
+import { credentialsSource, serverNameOptions, type Tls } from "./tls.js";
 import { type TokenSource, tokenSource, type Warn } from "./token.js";
 
 /** How to connect to a cluster. Options that are not set are read from the environment. */
@@ -81,14 +81,14 @@ export class Dialer {
     }
     this.addresses = [...new Set(named)];
     this.timeoutMs = checkedMs("timeoutMs", timeoutMs);
-    this.credentials = credentialsSource(tls);
+    this.credentials = credentialsSource(tls, warn);
     this.#caller = encodeURIComponent(caller || process.env.RAFTSCHED_CALLER || `${userName()}@${hostname()}`);
     this.token = tokenSource(token, warn);
   }
 
   /** Returns a new channel to one node. The channel connects at its first call. */
   dial(address: string, credentials = this.credentials()): Client {
-    return new Client(`dns:${address}`, credentials, CHANNEL_OPTIONS);
+    return new Client(`dns:${address}`, credentials, { ...CHANNEL_OPTIONS, ...serverNameOptions(address) });
   }
 
   /** Returns the metadata for a call: the caller's name and the token. */

@@ -2,10 +2,12 @@
  * Supplies the TLS credentials from the options or the environment, and reloads the files that the environment names.
  */
 
+import { isIP } from "node:net";
+import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { isDeepStrictEqual } from "node:util";
-import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
+import { type ChannelCredentials, type ChannelOptions, credentials } from "@grpc/grpc-js";
 import { invalid } from "./errors.js";
-import { readNamedFile } from "./token.js";
+import { readNamedFile, type Warn } from "./token.js";
 
 /** The contents of PEM files. `authority` is the CA certificate; without it, the system's CAs are trusted. */
 export interface Tls {
@@ -15,8 +17,26 @@ export interface Tls {
 }
 
 const VARIABLES = ["RAFTSCHED_TLS_AUTHORITY", "RAFTSCHED_TLS_CERTIFICATE", "RAFTSCHED_TLS_KEY"];
+const IP_SUFFIX = ".ip.invalid";
 
-export function credentialsSource(given: Tls | undefined): () => ChannelCredentials {
+/**
+ * gRPC sends a node's host as the TLS server name, and recent versions of Node.js refuse an IP address there. So an
+ * address is sent as a name in a reserved domain, and `checkIdentity` checks the certificate against the address.
+ */
+export function serverNameOptions(address: string): ChannelOptions {
+  const host = address.replace(/^\[|\]?:\d+$/g, "");
+  return isIP(host) ? { "grpc.ssl_target_name_override": host.replaceAll(":", "x") + IP_SUFFIX } : {};
+}
+
+function checkIdentity(name: string, certificate: PeerCertificate): Error | undefined {
+  const host = name.endsWith(IP_SUFFIX) ? name.slice(0, -IP_SUFFIX.length).replaceAll("x", ":") : name;
+  return checkServerIdentity(host, certificate);
+}
+
+export function credentialsSource(
+  given: Tls | undefined,
+  warn: Warn = (text) => process.emitWarning(text),
+): () => ChannelCredentials {
   const files = VARIABLES.map((variable) => ({ variable, path: process.env[variable] }));
   if (given || !files.some(({ path }) => path)) {
     const fixed = given ? credentialsOf(given) : credentials.createInsecure();
@@ -28,13 +48,16 @@ export function credentialsSource(given: Tls | undefined): () => ChannelCredenti
   };
   let tls = read();
   let current = credentialsOf(tls);
+  let problem = "";
   return () => {
     try {
       const found = read();
       if (!isDeepStrictEqual(found, tls)) [tls, current] = [found, credentialsOf(found)];
-    } catch {
-      // The files are probably being replaced. The previous credentials stay in use until the next call reads them
-      // again.
+      problem = "";
+    } catch (error) {
+      const { message } = error as Error;
+      if (message !== problem) warn(`the earlier TLS files stay in use: ${message}`);
+      problem = message;
     }
     return current;
   };
@@ -44,7 +67,7 @@ function credentialsOf({ authority: ca, key, certificate }: Tls): ChannelCredent
   try {
     // A Buffer reaches the session thread as a plain Uint8Array.
     const buffer = (pem?: Uint8Array) => pem && Buffer.from(pem);
-    return credentials.createSsl(buffer(ca), buffer(key), buffer(certificate));
+    return credentials.createSsl(buffer(ca), buffer(key), buffer(certificate), { checkServerIdentity: checkIdentity });
   } catch (error) {
     throw invalid("tls", `needs PEM files, and a key that matches the certificate: ${error}`);
   }

@@ -1,7 +1,10 @@
 /** Tests of the built package that need no cluster. */
 
 import assert from "node:assert/strict";
+import { execSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createSecureServer } from "node:http2";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,6 +14,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { bytes, Client, json, PermanentError, Snooze, task, testExecution, text, Worker } from "raftsched";
 import { ResultEncoding } from "raftsched/v1/execution";
 import { LeaseBatchSchema, WorkerMessageSchema } from "raftsched/v1/worker";
+import { Dialer } from "../dist/cjs/config.js";
 import { failureOf } from "../dist/cjs/failures.js";
 import { Batch } from "../dist/cjs/session/batch.js";
 import { Credit } from "../dist/cjs/session/credit.js";
@@ -144,6 +148,43 @@ test("a token file that cannot be reloaded is logged once", (context) => {
   assert.deepEqual([token(true), token(true), lines.length], ["first", "first", 1]);
   assert.match(lines[0], /empty/);
 });
+
+test("TLS files that cannot be reloaded are logged once", (context) => {
+  const [directory, lines, environment] = [mkdtempSync(join(tmpdir(), "tls")), [], process.env];
+  context.after(() => {
+    process.env = environment;
+  });
+  const path = join(directory, "ca.pem");
+  writeFileSync(path, selfSigned("127.0.0.1"));
+  process.env = { RAFTSCHED_TLS_AUTHORITY: path };
+  const { credentials } = new Dialer({}, loggerTo(lines).warn);
+  const first = credentials();
+  rmSync(directory, { recursive: true });
+  assert.deepEqual([credentials() === first, credentials() === first, lines.length], [true, true, 1]);
+});
+
+test("an IP address is checked against the certificate, but is not sent as the server name", async (context) => {
+  async function call(certified) {
+    const pem = selfSigned(certified);
+    const server = createSecureServer({ key: pem, cert: pem }).listen(0, "127.0.0.1");
+    context.after(() => server.close());
+    server.on("stream", (stream) => {
+      stream.respond({ "grpc-status": 12, "grpc-message": stream.session.socket.servername }, { endStream: true });
+    });
+    await once(server, "listening");
+    const channel = new Dialer({ tls: { authority: pem } }).dial(`127.0.0.1:${server.address().port}`);
+    context.after(() => channel.close());
+    return new Promise((resolve) => channel.makeUnaryRequest("/a/b", Buffer.from, String, "", resolve));
+  }
+  assert.equal((await call("127.0.0.1")).details, "127.0.0.1.ip.invalid");
+  assert.match((await call("127.0.0.2")).details, /127.0.0.1 is not in the cert's list/);
+});
+
+/** Returns a key and its certificate as one PEM text. */
+function selfSigned(ip) {
+  const key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout -";
+  return execSync(`openssl req -x509 ${key} -subj /CN=node -addext subjectAltName=IP:${ip}`, { stdio: "pipe" });
+}
 
 test("a batch is read as the generated code wrote it", () => {
   const columns = { executionIds: [1n, 2n ** 64n - 1n], jobIds: [3n, 4n], attempts: [1, 300] };
