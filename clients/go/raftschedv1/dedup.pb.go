@@ -34,10 +34,13 @@ type ClaimRequest struct {
 	// attempt may take over the claim.
 	Token uint64 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
 	// How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.
-	Keep          *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
-	ExecutionId   uint64               `protobuf:"varint,5,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Keep        *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	ExecutionId uint64               `protobuf:"varint,5,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be
+	// replayed. Needs cluster level 4.
+	KeepWhileUnfinished bool `protobuf:"varint,6,opt,name=keep_while_unfinished,json=keepWhileUnfinished,proto3" json:"keep_while_unfinished,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ClaimRequest) Reset() {
@@ -103,6 +106,13 @@ func (x *ClaimRequest) GetExecutionId() uint64 {
 		return x.ExecutionId
 	}
 	return 0
+}
+
+func (x *ClaimRequest) GetKeepWhileUnfinished() bool {
+	if x != nil {
+		return x.KeepWhileUnfinished
+	}
+	return false
 }
 
 type ClaimResponse struct {
@@ -505,13 +515,14 @@ var File_raftsched_v1_dedup_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xa6\x01\n" +
+	"\x18raftsched/v1/dedup.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xda\x01\n" +
 	"\fClaimRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x06R\x05token\x12-\n" +
 	"\x04keep\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12!\n" +
-	"\fexecution_id\x18\x05 \x01(\x04R\vexecutionId\"\xd3\x01\n" +
+	"\fexecution_id\x18\x05 \x01(\x04R\vexecutionId\x122\n" +
+	"\x15keep_while_unfinished\x18\x06 \x01(\bR\x13keepWhileUnfinished\"\xd3\x01\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +

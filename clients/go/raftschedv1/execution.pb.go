@@ -389,7 +389,13 @@ type Execution struct {
 	// The time at which the execution became a dead letter, or else the latest of its fire, lease, start and end times.
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
 	// The latest progress that any attempt has reported. Set only by GetExecution.
-	Progress      *Progress `protobuf:"bytes,28,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *Progress `protobuf:"bytes,28,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The execution that spawned this execution's job, if any. Since 0.4.0.
+	Parent *Parent `protobuf:"bytes,29,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Unset if the execution has spawned nothing. Since 0.4.0.
+	Children *ChildCounts `protobuf:"bytes,30,opt,name=children,proto3" json:"children,omitempty"`
+	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset. Since 0.4.0.
+	Waiting       *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -641,6 +647,82 @@ func (x *Execution) GetProgress() *Progress {
 	return nil
 }
 
+func (x *Execution) GetParent() *Parent {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
+func (x *Execution) GetChildren() *ChildCounts {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Execution) GetWaiting() *Waiting {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+// What a suspended execution waits for.
+type Waiting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The signal's name; empty in a wait for children.
+	Signal string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	// True if the handler has returned. The execution then ends with its last child, and does not run again.
+	Returned      bool `protobuf:"varint,2,opt,name=returned,proto3" json:"returned,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Waiting) Reset() {
+	*x = Waiting{}
+	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Waiting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Waiting) ProtoMessage() {}
+
+func (x *Waiting) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Waiting.ProtoReflect.Descriptor instead.
+func (*Waiting) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Waiting) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *Waiting) GetReturned() bool {
+	if x != nil {
+		return x.Returned
+	}
+	return false
+}
+
 // A handler's report of its progress.
 type Progress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -658,7 +740,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +752,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[1]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +765,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Progress) GetValue() []byte {
@@ -752,14 +834,16 @@ type ExecutionFilter struct {
 	Unresolved bool `protobuf:"varint,14,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
 	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
 	// level 3.
-	SearchSteps   bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
+	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
+	// Matches the executions of this job's direct children. Needs cluster level 4.
+	ParentJobId   uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExecutionFilter) Reset() {
 	*x = ExecutionFilter{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +855,7 @@ func (x *ExecutionFilter) String() string {
 func (*ExecutionFilter) ProtoMessage() {}
 
 func (x *ExecutionFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[2]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +868,7 @@ func (x *ExecutionFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecutionFilter.ProtoReflect.Descriptor instead.
 func (*ExecutionFilter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExecutionFilter) GetNamespace() string {
@@ -892,6 +976,13 @@ func (x *ExecutionFilter) GetSearchSteps() bool {
 	return false
 }
 
+func (x *ExecutionFilter) GetParentJobId() uint64 {
+	if x != nil {
+		return x.ParentJobId
+	}
+	return 0
+}
+
 type Attempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The attempt's number, from 1. A lost lease and a snooze use no attempt, so the next run has the same number.
@@ -914,7 +1005,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +1017,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[3]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +1030,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Attempt) GetNumber() uint32 {
@@ -1022,7 +1113,7 @@ type GetExecutionRequest struct {
 
 func (x *GetExecutionRequest) Reset() {
 	*x = GetExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1125,7 @@ func (x *GetExecutionRequest) String() string {
 func (*GetExecutionRequest) ProtoMessage() {}
 
 func (x *GetExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[4]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1138,7 @@ func (x *GetExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExecutionRequest.ProtoReflect.Descriptor instead.
 func (*GetExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetExecutionRequest) GetId() uint64 {
@@ -1078,7 +1169,7 @@ type GetExecutionResponse struct {
 
 func (x *GetExecutionResponse) Reset() {
 	*x = GetExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1181,7 @@ func (x *GetExecutionResponse) String() string {
 func (*GetExecutionResponse) ProtoMessage() {}
 
 func (x *GetExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[5]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1194,7 @@ func (x *GetExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExecutionResponse.ProtoReflect.Descriptor instead.
 func (*GetExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetExecutionResponse) GetExecution() *Execution {
@@ -1149,7 +1240,7 @@ type ListExecutionsRequest struct {
 
 func (x *ListExecutionsRequest) Reset() {
 	*x = ListExecutionsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1252,7 @@ func (x *ListExecutionsRequest) String() string {
 func (*ListExecutionsRequest) ProtoMessage() {}
 
 func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[6]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1265,7 @@ func (x *ListExecutionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExecutionsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListExecutionsRequest) GetJobId() uint64 {
@@ -1224,7 +1315,7 @@ type ListExecutionsResponse struct {
 
 func (x *ListExecutionsResponse) Reset() {
 	*x = ListExecutionsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1327,7 @@ func (x *ListExecutionsResponse) String() string {
 func (*ListExecutionsResponse) ProtoMessage() {}
 
 func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[7]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1340,7 @@ func (x *ListExecutionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExecutionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExecutionsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListExecutionsResponse) GetExecutions() []*Execution {
@@ -1293,7 +1384,7 @@ type SkippedOccurrence struct {
 
 func (x *SkippedOccurrence) Reset() {
 	*x = SkippedOccurrence{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1396,7 @@ func (x *SkippedOccurrence) String() string {
 func (*SkippedOccurrence) ProtoMessage() {}
 
 func (x *SkippedOccurrence) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[8]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1409,7 @@ func (x *SkippedOccurrence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkippedOccurrence.ProtoReflect.Descriptor instead.
 func (*SkippedOccurrence) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SkippedOccurrence) GetScheduledFor() *timestamppb.Timestamp {
@@ -1363,7 +1454,7 @@ type ListSkippedOccurrencesRequest struct {
 
 func (x *ListSkippedOccurrencesRequest) Reset() {
 	*x = ListSkippedOccurrencesRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1375,7 +1466,7 @@ func (x *ListSkippedOccurrencesRequest) String() string {
 func (*ListSkippedOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListSkippedOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[9]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1388,7 +1479,7 @@ func (x *ListSkippedOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSkippedOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListSkippedOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListSkippedOccurrencesRequest) GetJobId() uint64 {
@@ -1437,7 +1528,7 @@ type ListSkippedOccurrencesResponse struct {
 
 func (x *ListSkippedOccurrencesResponse) Reset() {
 	*x = ListSkippedOccurrencesResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1540,7 @@ func (x *ListSkippedOccurrencesResponse) String() string {
 func (*ListSkippedOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListSkippedOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[10]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1553,7 @@ func (x *ListSkippedOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSkippedOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListSkippedOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListSkippedOccurrencesResponse) GetOccurrences() []*SkippedOccurrence {
@@ -1499,7 +1590,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1602,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[11]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1615,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeadLetter) GetExecution() *Execution {
@@ -1579,7 +1670,7 @@ type ListDeadLettersRequest struct {
 
 func (x *ListDeadLettersRequest) Reset() {
 	*x = ListDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1682,7 @@ func (x *ListDeadLettersRequest) String() string {
 func (*ListDeadLettersRequest) ProtoMessage() {}
 
 func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[12]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1695,7 @@ func (x *ListDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListDeadLettersRequest) GetNamespace() string {
@@ -1661,7 +1752,7 @@ type ListDeadLettersResponse struct {
 
 func (x *ListDeadLettersResponse) Reset() {
 	*x = ListDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1764,7 @@ func (x *ListDeadLettersResponse) String() string {
 func (*ListDeadLettersResponse) ProtoMessage() {}
 
 func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[13]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1777,7 @@ func (x *ListDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListDeadLettersResponse) GetDeadLetters() []*DeadLetter {
@@ -1743,7 +1834,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1755,7 +1846,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[14]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1768,7 +1859,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FailureGroup) GetId() string {
@@ -1856,7 +1947,7 @@ type FailedStep struct {
 
 func (x *FailedStep) Reset() {
 	*x = FailedStep{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1868,7 +1959,7 @@ func (x *FailedStep) String() string {
 func (*FailedStep) ProtoMessage() {}
 
 func (x *FailedStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[15]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1881,7 +1972,7 @@ func (x *FailedStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedStep.ProtoReflect.Descriptor instead.
 func (*FailedStep) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FailedStep) GetWorkflowId() uint64 {
@@ -1927,7 +2018,7 @@ type ListFailureGroupsRequest struct {
 
 func (x *ListFailureGroupsRequest) Reset() {
 	*x = ListFailureGroupsRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2030,7 @@ func (x *ListFailureGroupsRequest) String() string {
 func (*ListFailureGroupsRequest) ProtoMessage() {}
 
 func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[16]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2043,7 @@ func (x *ListFailureGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListFailureGroupsRequest) GetFilter() *ExecutionFilter {
@@ -1996,7 +2087,7 @@ type ListFailureGroupsResponse struct {
 
 func (x *ListFailureGroupsResponse) Reset() {
 	*x = ListFailureGroupsResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2099,7 @@ func (x *ListFailureGroupsResponse) String() string {
 func (*ListFailureGroupsResponse) ProtoMessage() {}
 
 func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[17]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2112,7 @@ func (x *ListFailureGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailureGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListFailureGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListFailureGroupsResponse) GetGroups() []*FailureGroup {
@@ -2067,7 +2158,7 @@ type ReplayDeadLettersRequest struct {
 
 func (x *ReplayDeadLettersRequest) Reset() {
 	*x = ReplayDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2170,7 @@ func (x *ReplayDeadLettersRequest) String() string {
 func (*ReplayDeadLettersRequest) ProtoMessage() {}
 
 func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[18]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2183,7 @@ func (x *ReplayDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReplayDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2127,7 +2218,7 @@ type ReplayDeadLettersResponse struct {
 
 func (x *ReplayDeadLettersResponse) Reset() {
 	*x = ReplayDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2230,7 @@ func (x *ReplayDeadLettersResponse) String() string {
 func (*ReplayDeadLettersResponse) ProtoMessage() {}
 
 func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[19]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2243,7 @@ func (x *ReplayDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplayDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*ReplayDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplayDeadLettersResponse) GetNewExecutionIds() []uint64 {
@@ -2181,7 +2272,7 @@ type DiscardDeadLettersRequest struct {
 
 func (x *DiscardDeadLettersRequest) Reset() {
 	*x = DiscardDeadLettersRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2284,7 @@ func (x *DiscardDeadLettersRequest) String() string {
 func (*DiscardDeadLettersRequest) ProtoMessage() {}
 
 func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[20]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2297,7 @@ func (x *DiscardDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DiscardDeadLettersRequest) GetExecutionIds() []uint64 {
@@ -2232,7 +2323,7 @@ type DiscardDeadLettersResponse struct {
 
 func (x *DiscardDeadLettersResponse) Reset() {
 	*x = DiscardDeadLettersResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2244,7 +2335,7 @@ func (x *DiscardDeadLettersResponse) String() string {
 func (*DiscardDeadLettersResponse) ProtoMessage() {}
 
 func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[21]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2257,7 +2348,7 @@ func (x *DiscardDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*DiscardDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DiscardDeadLettersResponse) GetIndex() uint64 {
@@ -2285,7 +2376,7 @@ type ListOccurrencesRequest struct {
 
 func (x *ListOccurrencesRequest) Reset() {
 	*x = ListOccurrencesRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2388,7 @@ func (x *ListOccurrencesRequest) String() string {
 func (*ListOccurrencesRequest) ProtoMessage() {}
 
 func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[22]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2401,7 @@ func (x *ListOccurrencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListOccurrencesRequest) GetJobId() uint64 {
@@ -2381,7 +2472,7 @@ type Occurrence struct {
 
 func (x *Occurrence) Reset() {
 	*x = Occurrence{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2484,7 @@ func (x *Occurrence) String() string {
 func (*Occurrence) ProtoMessage() {}
 
 func (x *Occurrence) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[23]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2497,7 @@ func (x *Occurrence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Occurrence.ProtoReflect.Descriptor instead.
 func (*Occurrence) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Occurrence) GetScheduledFor() *timestamppb.Timestamp {
@@ -2500,7 +2591,7 @@ type ListOccurrencesResponse struct {
 
 func (x *ListOccurrencesResponse) Reset() {
 	*x = ListOccurrencesResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2603,7 @@ func (x *ListOccurrencesResponse) String() string {
 func (*ListOccurrencesResponse) ProtoMessage() {}
 
 func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[24]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2616,7 @@ func (x *ListOccurrencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOccurrencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOccurrencesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListOccurrencesResponse) GetOccurrences() []*Occurrence {
@@ -2567,7 +2658,7 @@ type CancelExecutionRequest struct {
 
 func (x *CancelExecutionRequest) Reset() {
 	*x = CancelExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2670,7 @@ func (x *CancelExecutionRequest) String() string {
 func (*CancelExecutionRequest) ProtoMessage() {}
 
 func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[25]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2683,7 @@ func (x *CancelExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelExecutionRequest) GetId() uint64 {
@@ -2620,7 +2711,7 @@ type CancelExecutionResponse struct {
 
 func (x *CancelExecutionResponse) Reset() {
 	*x = CancelExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2723,7 @@ func (x *CancelExecutionResponse) String() string {
 func (*CancelExecutionResponse) ProtoMessage() {}
 
 func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[26]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2736,7 @@ func (x *CancelExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelExecutionResponse) GetExecution() *Execution {
@@ -2674,7 +2765,7 @@ type RetryExecutionRequest struct {
 
 func (x *RetryExecutionRequest) Reset() {
 	*x = RetryExecutionRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2777,7 @@ func (x *RetryExecutionRequest) String() string {
 func (*RetryExecutionRequest) ProtoMessage() {}
 
 func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[27]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2790,7 @@ func (x *RetryExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionRequest.ProtoReflect.Descriptor instead.
 func (*RetryExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetryExecutionRequest) GetId() uint64 {
@@ -2727,7 +2818,7 @@ type RetryExecutionResponse struct {
 
 func (x *RetryExecutionResponse) Reset() {
 	*x = RetryExecutionResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2830,7 @@ func (x *RetryExecutionResponse) String() string {
 func (*RetryExecutionResponse) ProtoMessage() {}
 
 func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[28]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2843,7 @@ func (x *RetryExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecutionResponse.ProtoReflect.Descriptor instead.
 func (*RetryExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryExecutionResponse) GetExecution() *Execution {
@@ -2783,7 +2874,7 @@ type RetryJobRequest struct {
 
 func (x *RetryJobRequest) Reset() {
 	*x = RetryJobRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2886,7 @@ func (x *RetryJobRequest) String() string {
 func (*RetryJobRequest) ProtoMessage() {}
 
 func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[29]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2899,7 @@ func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryJobRequest) GetJobId() uint64 {
@@ -2843,7 +2934,7 @@ type RetryJobResponse struct {
 
 func (x *RetryJobResponse) Reset() {
 	*x = RetryJobResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2855,7 +2946,7 @@ func (x *RetryJobResponse) String() string {
 func (*RetryJobResponse) ProtoMessage() {}
 
 func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[30]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2868,7 +2959,7 @@ func (x *RetryJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobResponse.ProtoReflect.Descriptor instead.
 func (*RetryJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryJobResponse) GetExecutionIds() []uint64 {
@@ -2895,7 +2986,7 @@ type GetResultRequest struct {
 
 func (x *GetResultRequest) Reset() {
 	*x = GetResultRequest{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +2998,7 @@ func (x *GetResultRequest) String() string {
 func (*GetResultRequest) ProtoMessage() {}
 
 func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[31]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3011,7 @@ func (x *GetResultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultRequest.ProtoReflect.Descriptor instead.
 func (*GetResultRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetResultRequest) GetExecutionId() uint64 {
@@ -2950,7 +3041,7 @@ type GetResultResponse struct {
 
 func (x *GetResultResponse) Reset() {
 	*x = GetResultResponse{}
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2962,7 +3053,7 @@ func (x *GetResultResponse) String() string {
 func (*GetResultResponse) ProtoMessage() {}
 
 func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_execution_proto_msgTypes[32]
+	mi := &file_raftsched_v1_execution_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2975,7 +3066,7 @@ func (x *GetResultResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResultResponse.ProtoReflect.Descriptor instead.
 func (*GetResultResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_execution_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetResultResponse) GetResult() []byte {
@@ -3003,7 +3094,8 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xb3\t\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\n" +
+	"\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -3045,14 +3137,20 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\rfailure_group\x18\x1a \x01(\tR\ffailureGroup\x12;\n" +
 	"\vchange_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x122\n" +
-	"\bprogress\x18\x1c \x01(\v2\x16.raftsched.v1.ProgressR\bprogress\"\xa7\x01\n" +
+	"\bprogress\x18\x1c \x01(\v2\x16.raftsched.v1.ProgressR\bprogress\x12,\n" +
+	"\x06parent\x18\x1d \x01(\v2\x14.raftsched.v1.ParentR\x06parent\x125\n" +
+	"\bchildren\x18\x1e \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12/\n" +
+	"\awaiting\x18\x1f \x01(\v2\x15.raftsched.v1.WaitingR\awaiting\"=\n" +
+	"\aWaiting\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1a\n" +
+	"\breturned\x18\x02 \x01(\bR\breturned\"\xa7\x01\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x01R\x05total\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"\xfe\x04\n" +
+	"reportTime\"\xa2\x05\n" +
 	"\x0fExecutionFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x1c.raftsched.v1.ExecutionStateR\x06states\x12\x18\n" +
@@ -3072,7 +3170,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
 	"unresolved\x18\x0e \x01(\bR\n" +
 	"unresolved\x12!\n" +
-	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x1a9\n" +
+	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x12\"\n" +
+	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
@@ -3324,7 +3423,7 @@ func file_raftsched_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_raftsched_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_raftsched_v1_execution_proto_goTypes = []any{
 	(ExecutionState)(0),                    // 0: raftsched.v1.ExecutionState
 	(ExecutionCause)(0),                    // 1: raftsched.v1.ExecutionCause
@@ -3332,136 +3431,142 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(SkipReason)(0),                        // 3: raftsched.v1.SkipReason
 	(ResultEncoding)(0),                    // 4: raftsched.v1.ResultEncoding
 	(*Execution)(nil),                      // 5: raftsched.v1.Execution
-	(*Progress)(nil),                       // 6: raftsched.v1.Progress
-	(*ExecutionFilter)(nil),                // 7: raftsched.v1.ExecutionFilter
-	(*Attempt)(nil),                        // 8: raftsched.v1.Attempt
-	(*GetExecutionRequest)(nil),            // 9: raftsched.v1.GetExecutionRequest
-	(*GetExecutionResponse)(nil),           // 10: raftsched.v1.GetExecutionResponse
-	(*ListExecutionsRequest)(nil),          // 11: raftsched.v1.ListExecutionsRequest
-	(*ListExecutionsResponse)(nil),         // 12: raftsched.v1.ListExecutionsResponse
-	(*SkippedOccurrence)(nil),              // 13: raftsched.v1.SkippedOccurrence
-	(*ListSkippedOccurrencesRequest)(nil),  // 14: raftsched.v1.ListSkippedOccurrencesRequest
-	(*ListSkippedOccurrencesResponse)(nil), // 15: raftsched.v1.ListSkippedOccurrencesResponse
-	(*DeadLetter)(nil),                     // 16: raftsched.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),         // 17: raftsched.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),        // 18: raftsched.v1.ListDeadLettersResponse
-	(*FailureGroup)(nil),                   // 19: raftsched.v1.FailureGroup
-	(*FailedStep)(nil),                     // 20: raftsched.v1.FailedStep
-	(*ListFailureGroupsRequest)(nil),       // 21: raftsched.v1.ListFailureGroupsRequest
-	(*ListFailureGroupsResponse)(nil),      // 22: raftsched.v1.ListFailureGroupsResponse
-	(*ReplayDeadLettersRequest)(nil),       // 23: raftsched.v1.ReplayDeadLettersRequest
-	(*ReplayDeadLettersResponse)(nil),      // 24: raftsched.v1.ReplayDeadLettersResponse
-	(*DiscardDeadLettersRequest)(nil),      // 25: raftsched.v1.DiscardDeadLettersRequest
-	(*DiscardDeadLettersResponse)(nil),     // 26: raftsched.v1.DiscardDeadLettersResponse
-	(*ListOccurrencesRequest)(nil),         // 27: raftsched.v1.ListOccurrencesRequest
-	(*Occurrence)(nil),                     // 28: raftsched.v1.Occurrence
-	(*ListOccurrencesResponse)(nil),        // 29: raftsched.v1.ListOccurrencesResponse
-	(*CancelExecutionRequest)(nil),         // 30: raftsched.v1.CancelExecutionRequest
-	(*CancelExecutionResponse)(nil),        // 31: raftsched.v1.CancelExecutionResponse
-	(*RetryExecutionRequest)(nil),          // 32: raftsched.v1.RetryExecutionRequest
-	(*RetryExecutionResponse)(nil),         // 33: raftsched.v1.RetryExecutionResponse
-	(*RetryJobRequest)(nil),                // 34: raftsched.v1.RetryJobRequest
-	(*RetryJobResponse)(nil),               // 35: raftsched.v1.RetryJobResponse
-	(*GetResultRequest)(nil),               // 36: raftsched.v1.GetResultRequest
-	(*GetResultResponse)(nil),              // 37: raftsched.v1.GetResultResponse
-	nil,                                    // 38: raftsched.v1.ExecutionFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),          // 39: google.protobuf.Timestamp
-	(*ReadOptions)(nil),                    // 40: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 41: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 42: raftsched.v1.JobName
+	(*Waiting)(nil),                        // 6: raftsched.v1.Waiting
+	(*Progress)(nil),                       // 7: raftsched.v1.Progress
+	(*ExecutionFilter)(nil),                // 8: raftsched.v1.ExecutionFilter
+	(*Attempt)(nil),                        // 9: raftsched.v1.Attempt
+	(*GetExecutionRequest)(nil),            // 10: raftsched.v1.GetExecutionRequest
+	(*GetExecutionResponse)(nil),           // 11: raftsched.v1.GetExecutionResponse
+	(*ListExecutionsRequest)(nil),          // 12: raftsched.v1.ListExecutionsRequest
+	(*ListExecutionsResponse)(nil),         // 13: raftsched.v1.ListExecutionsResponse
+	(*SkippedOccurrence)(nil),              // 14: raftsched.v1.SkippedOccurrence
+	(*ListSkippedOccurrencesRequest)(nil),  // 15: raftsched.v1.ListSkippedOccurrencesRequest
+	(*ListSkippedOccurrencesResponse)(nil), // 16: raftsched.v1.ListSkippedOccurrencesResponse
+	(*DeadLetter)(nil),                     // 17: raftsched.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),         // 18: raftsched.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),        // 19: raftsched.v1.ListDeadLettersResponse
+	(*FailureGroup)(nil),                   // 20: raftsched.v1.FailureGroup
+	(*FailedStep)(nil),                     // 21: raftsched.v1.FailedStep
+	(*ListFailureGroupsRequest)(nil),       // 22: raftsched.v1.ListFailureGroupsRequest
+	(*ListFailureGroupsResponse)(nil),      // 23: raftsched.v1.ListFailureGroupsResponse
+	(*ReplayDeadLettersRequest)(nil),       // 24: raftsched.v1.ReplayDeadLettersRequest
+	(*ReplayDeadLettersResponse)(nil),      // 25: raftsched.v1.ReplayDeadLettersResponse
+	(*DiscardDeadLettersRequest)(nil),      // 26: raftsched.v1.DiscardDeadLettersRequest
+	(*DiscardDeadLettersResponse)(nil),     // 27: raftsched.v1.DiscardDeadLettersResponse
+	(*ListOccurrencesRequest)(nil),         // 28: raftsched.v1.ListOccurrencesRequest
+	(*Occurrence)(nil),                     // 29: raftsched.v1.Occurrence
+	(*ListOccurrencesResponse)(nil),        // 30: raftsched.v1.ListOccurrencesResponse
+	(*CancelExecutionRequest)(nil),         // 31: raftsched.v1.CancelExecutionRequest
+	(*CancelExecutionResponse)(nil),        // 32: raftsched.v1.CancelExecutionResponse
+	(*RetryExecutionRequest)(nil),          // 33: raftsched.v1.RetryExecutionRequest
+	(*RetryExecutionResponse)(nil),         // 34: raftsched.v1.RetryExecutionResponse
+	(*RetryJobRequest)(nil),                // 35: raftsched.v1.RetryJobRequest
+	(*RetryJobResponse)(nil),               // 36: raftsched.v1.RetryJobResponse
+	(*GetResultRequest)(nil),               // 37: raftsched.v1.GetResultRequest
+	(*GetResultResponse)(nil),              // 38: raftsched.v1.GetResultResponse
+	nil,                                    // 39: raftsched.v1.ExecutionFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),          // 40: google.protobuf.Timestamp
+	(*Parent)(nil),                         // 41: raftsched.v1.Parent
+	(*ChildCounts)(nil),                    // 42: raftsched.v1.ChildCounts
+	(*ReadOptions)(nil),                    // 43: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 44: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 45: raftsched.v1.JobName
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
-	39, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
+	40, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
 	0,  // 1: raftsched.v1.Execution.state:type_name -> raftsched.v1.ExecutionState
-	39, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
-	39, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
-	39, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	39, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
-	39, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
+	40, // 2: raftsched.v1.Execution.fire_time:type_name -> google.protobuf.Timestamp
+	40, // 3: raftsched.v1.Execution.lease_time:type_name -> google.protobuf.Timestamp
+	40, // 4: raftsched.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	40, // 5: raftsched.v1.Execution.end_time:type_name -> google.protobuf.Timestamp
+	40, // 6: raftsched.v1.Execution.retry_time:type_name -> google.protobuf.Timestamp
 	1,  // 7: raftsched.v1.Execution.cause:type_name -> raftsched.v1.ExecutionCause
-	8,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
-	39, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
-	6,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
-	39, // 11: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
-	0,  // 12: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
-	38, // 13: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
-	39, // 14: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
-	39, // 15: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
-	39, // 16: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	39, // 17: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	39, // 18: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 19: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	40, // 20: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
-	5,  // 21: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	40, // 22: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	7,  // 23: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	5,  // 24: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	41, // 25: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	39, // 26: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	3,  // 27: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	39, // 28: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	40, // 29: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	42, // 30: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	13, // 31: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
-	5,  // 32: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	39, // 33: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	40, // 34: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
-	7,  // 35: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	16, // 36: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	41, // 37: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	39, // 38: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	39, // 39: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
-	5,  // 40: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	20, // 41: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	39, // 42: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	7,  // 43: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	40, // 44: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	19, // 45: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	41, // 46: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	39, // 47: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	39, // 48: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	40, // 49: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	42, // 50: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	39, // 51: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	39, // 52: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	5,  // 53: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
-	3,  // 54: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	28, // 55: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	41, // 56: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	5,  // 57: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	5,  // 58: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	42, // 59: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	40, // 60: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 61: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	9,  // 62: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	11, // 63: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	14, // 64: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	27, // 65: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	30, // 66: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	32, // 67: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	34, // 68: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	36, // 69: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	17, // 70: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	21, // 71: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	23, // 72: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	25, // 73: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	10, // 74: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	12, // 75: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	15, // 76: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	29, // 77: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	31, // 78: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	33, // 79: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	35, // 80: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	37, // 81: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	18, // 82: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	22, // 83: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	24, // 84: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	26, // 85: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	74, // [74:86] is the sub-list for method output_type
-	62, // [62:74] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	9,  // 8: raftsched.v1.Execution.attempts:type_name -> raftsched.v1.Attempt
+	40, // 9: raftsched.v1.Execution.change_time:type_name -> google.protobuf.Timestamp
+	7,  // 10: raftsched.v1.Execution.progress:type_name -> raftsched.v1.Progress
+	41, // 11: raftsched.v1.Execution.parent:type_name -> raftsched.v1.Parent
+	42, // 12: raftsched.v1.Execution.children:type_name -> raftsched.v1.ChildCounts
+	6,  // 13: raftsched.v1.Execution.waiting:type_name -> raftsched.v1.Waiting
+	40, // 14: raftsched.v1.Progress.report_time:type_name -> google.protobuf.Timestamp
+	0,  // 15: raftsched.v1.ExecutionFilter.states:type_name -> raftsched.v1.ExecutionState
+	39, // 16: raftsched.v1.ExecutionFilter.labels:type_name -> raftsched.v1.ExecutionFilter.LabelsEntry
+	40, // 17: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	40, // 18: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
+	40, // 19: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	40, // 20: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	40, // 21: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	2,  // 22: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
+	43, // 23: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	5,  // 24: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	43, // 25: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	8,  // 26: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	5,  // 27: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
+	44, // 28: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	40, // 29: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	3,  // 30: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
+	40, // 31: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	43, // 32: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	45, // 33: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	14, // 34: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
+	5,  // 35: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
+	40, // 36: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	43, // 37: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	8,  // 38: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	17, // 39: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
+	44, // 40: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	40, // 41: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	40, // 42: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	5,  // 43: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
+	21, // 44: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	40, // 45: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	8,  // 46: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	43, // 47: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	20, // 48: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	44, // 49: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	40, // 50: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	40, // 51: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	43, // 52: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	45, // 53: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	40, // 54: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	40, // 55: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 56: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	3,  // 57: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
+	29, // 58: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	44, // 59: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 60: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 61: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	45, // 62: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	43, // 63: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 64: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	10, // 65: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	12, // 66: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	15, // 67: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	28, // 68: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	31, // 69: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	33, // 70: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	35, // 71: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	37, // 72: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	18, // 73: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	22, // 74: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	24, // 75: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	26, // 76: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	11, // 77: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	13, // 78: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	16, // 79: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	30, // 80: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	32, // 81: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	34, // 82: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	36, // 83: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	38, // 84: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	19, // 85: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	23, // 86: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	25, // 87: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	27, // 88: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	77, // [77:89] is the sub-list for method output_type
+	65, // [65:77] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }
@@ -3470,24 +3575,24 @@ func file_raftsched_v1_execution_proto_init() {
 		return
 	}
 	file_raftsched_v1_job_proto_init()
-	file_raftsched_v1_execution_proto_msgTypes[5].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[18].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[20].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[23].OneofWrappers = []any{
+	file_raftsched_v1_execution_proto_msgTypes[6].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[19].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[21].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[24].OneofWrappers = []any{
 		(*Occurrence_Execution)(nil),
 		(*Occurrence_Skipped)(nil),
 		(*Occurrence_Queued)(nil),
 	}
-	file_raftsched_v1_execution_proto_msgTypes[25].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[27].OneofWrappers = []any{}
-	file_raftsched_v1_execution_proto_msgTypes[29].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[26].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[28].OneofWrappers = []any{}
+	file_raftsched_v1_execution_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_execution_proto_rawDesc), len(file_raftsched_v1_execution_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -62,6 +62,9 @@ const (
 	ExplainReason_EXPLAIN_REASON_FAILED ExplainReason = 34
 	// The job or the execution was cancelled.
 	ExplainReason_EXPLAIN_REASON_CANCELLED ExplainReason = 35
+	// The execution is suspended until its children have ended, or until a signal comes. Since 0.4.0.
+	ExplainReason_EXPLAIN_REASON_WAITS_FOR_CHILDREN ExplainReason = 36
+	ExplainReason_EXPLAIN_REASON_WAITS_FOR_SIGNAL   ExplainReason = 37
 	// The reasons from here to SCHEDULE_CHANGED explain why a job waits or skipped an occurrence. This one means that the
 	// job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40
@@ -122,6 +125,8 @@ var (
 		33: "EXPLAIN_REASON_SUCCEEDED",
 		34: "EXPLAIN_REASON_FAILED",
 		35: "EXPLAIN_REASON_CANCELLED",
+		36: "EXPLAIN_REASON_WAITS_FOR_CHILDREN",
+		37: "EXPLAIN_REASON_WAITS_FOR_SIGNAL",
 		40: "EXPLAIN_REASON_NOT_DUE",
 		41: "EXPLAIN_REASON_JITTER",
 		42: "EXPLAIN_REASON_FIRE_BACKLOG",
@@ -165,6 +170,8 @@ var (
 		"EXPLAIN_REASON_SUCCEEDED":             33,
 		"EXPLAIN_REASON_FAILED":                34,
 		"EXPLAIN_REASON_CANCELLED":             35,
+		"EXPLAIN_REASON_WAITS_FOR_CHILDREN":    36,
+		"EXPLAIN_REASON_WAITS_FOR_SIGNAL":      37,
 		"EXPLAIN_REASON_NOT_DUE":               40,
 		"EXPLAIN_REASON_JITTER":                41,
 		"EXPLAIN_REASON_FIRE_BACKLOG":          42,
@@ -633,8 +640,7 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	" \x03(\x04R\x14blockingExecutionIds\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\f \x01(\tR\n" +
-	"errorClass*\xb4\n" +
-	"\n" +
+	"errorClass*\x80\v\n" +
 	"\rExplainReason\x12\x1e\n" +
 	"\x1aEXPLAIN_REASON_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPLAIN_REASON_NO_QUORUM\x10\x01\x12\x1d\n" +
@@ -657,7 +663,9 @@ const file_raftsched_v1_explain_proto_rawDesc = "" +
 	"\x16EXPLAIN_REASON_SNOOZED\x10 \x12\x1c\n" +
 	"\x18EXPLAIN_REASON_SUCCEEDED\x10!\x12\x19\n" +
 	"\x15EXPLAIN_REASON_FAILED\x10\"\x12\x1c\n" +
-	"\x18EXPLAIN_REASON_CANCELLED\x10#\x12\x1a\n" +
+	"\x18EXPLAIN_REASON_CANCELLED\x10#\x12%\n" +
+	"!EXPLAIN_REASON_WAITS_FOR_CHILDREN\x10$\x12#\n" +
+	"\x1fEXPLAIN_REASON_WAITS_FOR_SIGNAL\x10%\x12\x1a\n" +
 	"\x16EXPLAIN_REASON_NOT_DUE\x10(\x12\x19\n" +
 	"\x15EXPLAIN_REASON_JITTER\x10)\x12\x1f\n" +
 	"\x1bEXPLAIN_REASON_FIRE_BACKLOG\x10*\x12\x1e\n" +

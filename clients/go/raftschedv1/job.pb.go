@@ -256,6 +256,9 @@ const (
 	DependencyRule_DEPENDENCY_RULE_ANY_SUCCESS DependencyRule = 3
 	// Every upstream has succeeded or was skipped. The job does not run if an upstream fails.
 	DependencyRule_DEPENDENCY_RULE_NONE_FAILED DependencyRule = 4
+	// At least one upstream has failed. The job does not run if all upstreams end without a failure. Needs cluster level
+	// 4.
+	DependencyRule_DEPENDENCY_RULE_ANY_FAILED DependencyRule = 5
 )
 
 // Enum value maps for DependencyRule.
@@ -266,6 +269,7 @@ var (
 		2: "DEPENDENCY_RULE_ALL_DONE",
 		3: "DEPENDENCY_RULE_ANY_SUCCESS",
 		4: "DEPENDENCY_RULE_NONE_FAILED",
+		5: "DEPENDENCY_RULE_ANY_FAILED",
 	}
 	DependencyRule_value = map[string]int32{
 		"DEPENDENCY_RULE_UNSPECIFIED": 0,
@@ -273,6 +277,7 @@ var (
 		"DEPENDENCY_RULE_ALL_DONE":    2,
 		"DEPENDENCY_RULE_ANY_SUCCESS": 3,
 		"DEPENDENCY_RULE_NONE_FAILED": 4,
+		"DEPENDENCY_RULE_ANY_FAILED":  5,
 	}
 )
 
@@ -859,8 +864,12 @@ type Job struct {
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`
 	// Input only: the start and the end of a cron or interval schedule, counted from the request like `delay`.
-	StartDelay    *durationpb.Duration `protobuf:"bytes,51,opt,name=start_delay,json=startDelay,proto3" json:"start_delay,omitempty"`
-	EndDelay      *durationpb.Duration `protobuf:"bytes,52,opt,name=end_delay,json=endDelay,proto3" json:"end_delay,omitempty"`
+	StartDelay *durationpb.Duration `protobuf:"bytes,51,opt,name=start_delay,json=startDelay,proto3" json:"start_delay,omitempty"`
+	EndDelay   *durationpb.Duration `protobuf:"bytes,52,opt,name=end_delay,json=endDelay,proto3" json:"end_delay,omitempty"`
+	// The execution that spawned this job, if any. Ignored in requests. Since 0.4.0.
+	Parent *Parent `protobuf:"bytes,56,opt,name=parent,proto3" json:"parent,omitempty"`
+	// The children of the newest execution, if it has any. Set only by GetJob; ignored in requests. Since 0.4.0.
+	Children      *ChildCounts `protobuf:"bytes,57,opt,name=children,proto3" json:"children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1262,6 +1271,20 @@ func (x *Job) GetEndDelay() *durationpb.Duration {
 	return nil
 }
 
+func (x *Job) GetParent() *Parent {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
+func (x *Job) GetChildren() *ChildCounts {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
 type isJob_Schedule interface {
 	isJob_Schedule()
 }
@@ -1299,6 +1322,129 @@ func (*Job_Dependencies) isJob_Schedule() {}
 
 func (*Job_Delay) isJob_Schedule() {}
 
+type Parent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	JobId uint64                 `protobuf:"varint,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// The parent's replay, if there was one.
+	ExecutionId   uint64 `protobuf:"varint,2,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Parent) Reset() {
+	*x = Parent{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Parent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Parent) ProtoMessage() {}
+
+func (x *Parent) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Parent.ProtoReflect.Descriptor instead.
+func (*Parent) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Parent) GetJobId() uint64 {
+	if x != nil {
+		return x.JobId
+	}
+	return 0
+}
+
+func (x *Parent) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+// Counts direct children. `total` is the sum of the other three.
+type ChildCounts struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Total      uint32                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	Unfinished uint32                 `protobuf:"varint,2,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Succeeded  uint32                 `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	// The children that ended without success: dead letters, and jobs that were cancelled or missed their start deadline.
+	Failed        uint32 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChildCounts) Reset() {
+	*x = ChildCounts{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChildCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChildCounts) ProtoMessage() {}
+
+func (x *ChildCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChildCounts.ProtoReflect.Descriptor instead.
+func (*ChildCounts) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ChildCounts) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *ChildCounts) GetUnfinished() uint32 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return 0
+}
+
+func (x *ChildCounts) GetSucceeded() uint32 {
+	if x != nil {
+		return x.Succeeded
+	}
+	return 0
+}
+
+func (x *ChildCounts) GetFailed() uint32 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
 type Cron struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Five fields, or six with seconds first. Names, L, W, #, H, @hourly…@yearly and @every are supported. An H is
@@ -1326,7 +1472,7 @@ type Cron struct {
 
 func (x *Cron) Reset() {
 	*x = Cron{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[1]
+	mi := &file_raftsched_v1_job_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1484,7 @@ func (x *Cron) String() string {
 func (*Cron) ProtoMessage() {}
 
 func (x *Cron) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[1]
+	mi := &file_raftsched_v1_job_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1497,7 @@ func (x *Cron) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cron.ProtoReflect.Descriptor instead.
 func (*Cron) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{1}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Cron) GetExpression() string {
@@ -1428,7 +1574,7 @@ type CalendarUse struct {
 
 func (x *CalendarUse) Reset() {
 	*x = CalendarUse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[2]
+	mi := &file_raftsched_v1_job_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1586,7 @@ func (x *CalendarUse) String() string {
 func (*CalendarUse) ProtoMessage() {}
 
 func (x *CalendarUse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[2]
+	mi := &file_raftsched_v1_job_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1599,7 @@ func (x *CalendarUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CalendarUse.ProtoReflect.Descriptor instead.
 func (*CalendarUse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CalendarUse) GetCalendar() string {
@@ -1485,7 +1631,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[3]
+	mi := &file_raftsched_v1_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1643,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[3]
+	mi := &file_raftsched_v1_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1656,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Interval) GetEvery() *durationpb.Duration {
@@ -1558,7 +1704,7 @@ type Dependencies struct {
 
 func (x *Dependencies) Reset() {
 	*x = Dependencies{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[4]
+	mi := &file_raftsched_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1716,7 @@ func (x *Dependencies) String() string {
 func (*Dependencies) ProtoMessage() {}
 
 func (x *Dependencies) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[4]
+	mi := &file_raftsched_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1729,7 @@ func (x *Dependencies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dependencies.ProtoReflect.Descriptor instead.
 func (*Dependencies) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Dependencies) GetJobIds() []uint64 {
@@ -1634,7 +1780,7 @@ type RetryPolicy struct {
 
 func (x *RetryPolicy) Reset() {
 	*x = RetryPolicy{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[5]
+	mi := &file_raftsched_v1_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1792,7 @@ func (x *RetryPolicy) String() string {
 func (*RetryPolicy) ProtoMessage() {}
 
 func (x *RetryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[5]
+	mi := &file_raftsched_v1_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1805,7 @@ func (x *RetryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryPolicy.ProtoReflect.Descriptor instead.
 func (*RetryPolicy) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RetryPolicy) GetMaxAttempts() uint32 {
@@ -1735,7 +1881,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[6]
+	mi := &file_raftsched_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1893,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[6]
+	mi := &file_raftsched_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1906,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Retention) GetMaxAge() *durationpb.Duration {
@@ -1800,7 +1946,7 @@ type Run struct {
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[7]
+	mi := &file_raftsched_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +1958,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[7]
+	mi := &file_raftsched_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +1971,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Run) GetScheduledFor() *timestamppb.Timestamp {
@@ -1905,7 +2051,7 @@ type CreateJobRequest struct {
 
 func (x *CreateJobRequest) Reset() {
 	*x = CreateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[8]
+	mi := &file_raftsched_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2063,7 @@ func (x *CreateJobRequest) String() string {
 func (*CreateJobRequest) ProtoMessage() {}
 
 func (x *CreateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[8]
+	mi := &file_raftsched_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2076,7 @@ func (x *CreateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJobRequest.ProtoReflect.Descriptor instead.
 func (*CreateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateJobRequest) GetJob() *Job {
@@ -1960,7 +2106,7 @@ type CreateJobResponse struct {
 
 func (x *CreateJobResponse) Reset() {
 	*x = CreateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[9]
+	mi := &file_raftsched_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1972,7 +2118,7 @@ func (x *CreateJobResponse) String() string {
 func (*CreateJobResponse) ProtoMessage() {}
 
 func (x *CreateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[9]
+	mi := &file_raftsched_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1985,7 +2131,7 @@ func (x *CreateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJobResponse.ProtoReflect.Descriptor instead.
 func (*CreateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CreateJobResponse) GetJob() *Job {
@@ -2020,7 +2166,7 @@ type BatchCreateJobsRequest struct {
 
 func (x *BatchCreateJobsRequest) Reset() {
 	*x = BatchCreateJobsRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[10]
+	mi := &file_raftsched_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2178,7 @@ func (x *BatchCreateJobsRequest) String() string {
 func (*BatchCreateJobsRequest) ProtoMessage() {}
 
 func (x *BatchCreateJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[10]
+	mi := &file_raftsched_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2191,7 @@ func (x *BatchCreateJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCreateJobsRequest.ProtoReflect.Descriptor instead.
 func (*BatchCreateJobsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BatchCreateJobsRequest) GetJobs() []*Job {
@@ -2074,7 +2220,7 @@ type BatchCreateJobsResponse struct {
 
 func (x *BatchCreateJobsResponse) Reset() {
 	*x = BatchCreateJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[11]
+	mi := &file_raftsched_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2232,7 @@ func (x *BatchCreateJobsResponse) String() string {
 func (*BatchCreateJobsResponse) ProtoMessage() {}
 
 func (x *BatchCreateJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[11]
+	mi := &file_raftsched_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2245,7 @@ func (x *BatchCreateJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchCreateJobsResponse.ProtoReflect.Descriptor instead.
 func (*BatchCreateJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BatchCreateJobsResponse) GetJobIds() []uint64 {
@@ -2133,7 +2279,7 @@ type BulkCreateJobsRequest struct {
 
 func (x *BulkCreateJobsRequest) Reset() {
 	*x = BulkCreateJobsRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[12]
+	mi := &file_raftsched_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2291,7 @@ func (x *BulkCreateJobsRequest) String() string {
 func (*BulkCreateJobsRequest) ProtoMessage() {}
 
 func (x *BulkCreateJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[12]
+	mi := &file_raftsched_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2304,7 @@ func (x *BulkCreateJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BulkCreateJobsRequest.ProtoReflect.Descriptor instead.
 func (*BulkCreateJobsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BulkCreateJobsRequest) GetRequests() []*CreateJobRequest {
@@ -2178,7 +2324,7 @@ type BulkCreateJobsResponse struct {
 
 func (x *BulkCreateJobsResponse) Reset() {
 	*x = BulkCreateJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[13]
+	mi := &file_raftsched_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2336,7 @@ func (x *BulkCreateJobsResponse) String() string {
 func (*BulkCreateJobsResponse) ProtoMessage() {}
 
 func (x *BulkCreateJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[13]
+	mi := &file_raftsched_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2349,7 @@ func (x *BulkCreateJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BulkCreateJobsResponse.ProtoReflect.Descriptor instead.
 func (*BulkCreateJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BulkCreateJobsResponse) GetOutcomes() []*CreateOutcome {
@@ -2226,7 +2372,7 @@ type CreateOutcome struct {
 
 func (x *CreateOutcome) Reset() {
 	*x = CreateOutcome{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[14]
+	mi := &file_raftsched_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2238,7 +2384,7 @@ func (x *CreateOutcome) String() string {
 func (*CreateOutcome) ProtoMessage() {}
 
 func (x *CreateOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[14]
+	mi := &file_raftsched_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2251,7 +2397,7 @@ func (x *CreateOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateOutcome.ProtoReflect.Descriptor instead.
 func (*CreateOutcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CreateOutcome) GetOutcome() isCreateOutcome_Outcome {
@@ -2307,7 +2453,7 @@ type CreateError struct {
 
 func (x *CreateError) Reset() {
 	*x = CreateError{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[15]
+	mi := &file_raftsched_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2465,7 @@ func (x *CreateError) String() string {
 func (*CreateError) ProtoMessage() {}
 
 func (x *CreateError) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[15]
+	mi := &file_raftsched_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2478,7 @@ func (x *CreateError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateError.ProtoReflect.Descriptor instead.
 func (*CreateError) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateError) GetCode() int32 {
@@ -2370,7 +2516,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	mi := &file_raftsched_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2382,7 +2528,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[16]
+	mi := &file_raftsched_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2395,7 +2541,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReadOptions) GetLinearizable() bool {
@@ -2426,7 +2572,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	mi := &file_raftsched_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2584,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[17]
+	mi := &file_raftsched_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2597,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetJobRequest) GetKey() isGetJobRequest_Key {
@@ -2514,7 +2660,7 @@ type JobName struct {
 
 func (x *JobName) Reset() {
 	*x = JobName{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	mi := &file_raftsched_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2672,7 @@ func (x *JobName) String() string {
 func (*JobName) ProtoMessage() {}
 
 func (x *JobName) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[18]
+	mi := &file_raftsched_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2685,7 @@ func (x *JobName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobName.ProtoReflect.Descriptor instead.
 func (*JobName) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobName) GetNamespace() string {
@@ -2567,7 +2713,7 @@ type GetJobResponse struct {
 
 func (x *GetJobResponse) Reset() {
 	*x = GetJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[19]
+	mi := &file_raftsched_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2725,7 @@ func (x *GetJobResponse) String() string {
 func (*GetJobResponse) ProtoMessage() {}
 
 func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[19]
+	mi := &file_raftsched_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2738,7 @@ func (x *GetJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobResponse.ProtoReflect.Descriptor instead.
 func (*GetJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetJobResponse) GetJob() *Job {
@@ -2625,7 +2771,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[20]
+	mi := &file_raftsched_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2783,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[20]
+	mi := &file_raftsched_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2796,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListJobsRequest) GetFilter() *JobFilter {
@@ -2707,7 +2853,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[21]
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2865,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[21]
+	mi := &file_raftsched_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2878,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SearchProgress) GetFraction() float64 {
@@ -2760,14 +2906,16 @@ type JobFilter struct {
 	Recurring bool `protobuf:"varint,20,opt,name=recurring,proto3" json:"recurring,omitempty"`
 	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
 	// level 3.
-	SearchSteps   bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
+	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
+	// Matches the direct children of this job's executions. Needs cluster level 4.
+	ParentJobId   uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[22]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2927,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[22]
+	mi := &file_raftsched_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2940,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *JobFilter) GetNamespace() string {
@@ -2858,6 +3006,13 @@ func (x *JobFilter) GetSearchSteps() bool {
 	return false
 }
 
+func (x *JobFilter) GetParentJobId() uint64 {
+	if x != nil {
+		return x.ParentJobId
+	}
+	return 0
+}
+
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Jobs  []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
@@ -2871,7 +3026,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +3038,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[23]
+	mi := &file_raftsched_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2896,7 +3051,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -2940,7 +3095,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3107,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[24]
+	mi := &file_raftsched_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3120,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelJobRequest) GetId() uint64 {
@@ -2999,7 +3154,7 @@ type CancelJobResponse struct {
 
 func (x *CancelJobResponse) Reset() {
 	*x = CancelJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3011,7 +3166,7 @@ func (x *CancelJobResponse) String() string {
 func (*CancelJobResponse) ProtoMessage() {}
 
 func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[25]
+	mi := &file_raftsched_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3024,7 +3179,7 @@ func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelJobResponse) GetJob() *Job {
@@ -3061,7 +3216,7 @@ type UpdateJobRequest struct {
 
 func (x *UpdateJobRequest) Reset() {
 	*x = UpdateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3228,7 @@ func (x *UpdateJobRequest) String() string {
 func (*UpdateJobRequest) ProtoMessage() {}
 
 func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[26]
+	mi := &file_raftsched_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3241,7 @@ func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobRequest.ProtoReflect.Descriptor instead.
 func (*UpdateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UpdateJobRequest) GetJob() *Job {
@@ -3134,7 +3289,7 @@ type UpdateJobResponse struct {
 
 func (x *UpdateJobResponse) Reset() {
 	*x = UpdateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3301,7 @@ func (x *UpdateJobResponse) String() string {
 func (*UpdateJobResponse) ProtoMessage() {}
 
 func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[27]
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3314,7 @@ func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobResponse.ProtoReflect.Descriptor instead.
 func (*UpdateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UpdateJobResponse) GetJob() *Job {
@@ -3193,7 +3348,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3360,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[28]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3373,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PauseJobRequest) GetId() uint64 {
@@ -3259,7 +3414,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3426,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3439,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -3314,7 +3469,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3481,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3494,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResumeJobRequest) GetId() uint64 {
@@ -3373,7 +3528,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3540,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3553,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -3439,7 +3594,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3451,7 +3606,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3464,7 +3619,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TriggerJobRequest) GetId() uint64 {
@@ -3536,7 +3691,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3548,7 +3703,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3561,7 +3716,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() uint64 {
@@ -3606,7 +3761,7 @@ type RescheduleJobRequest struct {
 
 func (x *RescheduleJobRequest) Reset() {
 	*x = RescheduleJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3618,7 +3773,7 @@ func (x *RescheduleJobRequest) String() string {
 func (*RescheduleJobRequest) ProtoMessage() {}
 
 func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3631,7 +3786,7 @@ func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RescheduleJobRequest) GetId() uint64 {
@@ -3672,7 +3827,7 @@ type RescheduleJobResponse struct {
 
 func (x *RescheduleJobResponse) Reset() {
 	*x = RescheduleJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3839,7 @@ func (x *RescheduleJobResponse) String() string {
 func (*RescheduleJobResponse) ProtoMessage() {}
 
 func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3852,7 @@ func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RescheduleJobResponse) GetJob() *Job {
@@ -3727,7 +3882,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3894,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3907,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeleteJobRequest) GetId() uint64 {
@@ -3791,7 +3946,7 @@ type PreviewScheduleRequest struct {
 
 func (x *PreviewScheduleRequest) Reset() {
 	*x = PreviewScheduleRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3958,7 @@ func (x *PreviewScheduleRequest) String() string {
 func (*PreviewScheduleRequest) ProtoMessage() {}
 
 func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3971,7 @@ func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PreviewScheduleRequest) GetJob() *Job {
@@ -3857,7 +4012,7 @@ type PreviewScheduleResponse struct {
 
 func (x *PreviewScheduleResponse) Reset() {
 	*x = PreviewScheduleResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +4024,7 @@ func (x *PreviewScheduleResponse) String() string {
 func (*PreviewScheduleResponse) ProtoMessage() {}
 
 func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +4037,7 @@ func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PreviewScheduleResponse) GetTicks() []*timestamppb.Timestamp {
@@ -3941,7 +4096,7 @@ type ScheduleMark struct {
 
 func (x *ScheduleMark) Reset() {
 	*x = ScheduleMark{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4108,7 @@ func (x *ScheduleMark) String() string {
 func (*ScheduleMark) ProtoMessage() {}
 
 func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4121,7 @@ func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleMark.ProtoReflect.Descriptor instead.
 func (*ScheduleMark) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ScheduleMark) GetKind() ScheduleMarkKind {
@@ -4020,7 +4175,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4032,7 +4187,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4045,7 +4200,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteJobResponse) GetIndex() uint64 {
@@ -4059,7 +4214,7 @@ var File_raftsched_v1_job_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf1\x11\n" +
+	"\x16raftsched/v1/job.proto\x12\fraftsched.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd6\x12\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x17\n" +
@@ -4123,13 +4278,25 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"jitterMode\x12:\n" +
 	"\vstart_delay\x183 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"startDelay\x126\n" +
-	"\tend_delay\x184 \x01(\v2\x19.google.protobuf.DurationR\bendDelay\x1a9\n" +
+	"\tend_delay\x184 \x01(\v2\x19.google.protobuf.DurationR\bendDelay\x12,\n" +
+	"\x06parent\x188 \x01(\v2\x14.raftsched.v1.ParentR\x06parent\x125\n" +
+	"\bchildren\x189 \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
 	"\bscheduleB\a\n" +
-	"\x05_name\"\xfa\x02\n" +
+	"\x05_name\"B\n" +
+	"\x06Parent\x12\x15\n" +
+	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12!\n" +
+	"\fexecution_id\x18\x02 \x01(\x04R\vexecutionId\"y\n" +
+	"\vChildCounts\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\rR\x05total\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x02 \x01(\rR\n" +
+	"unfinished\x12\x1c\n" +
+	"\tsucceeded\x18\x03 \x01(\rR\tsucceeded\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\rR\x06failed\"\xfa\x02\n" +
 	"\x04Cron\x12\x1e\n" +
 	"\n" +
 	"expression\x18\x01 \x01(\tR\n" +
@@ -4237,7 +4404,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\vrecent_runs\x18\v \x01(\rR\n" +
 	"recentRuns\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
-	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xa4\x03\n" +
+	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xc8\x03\n" +
 	"\tJobFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftsched.v1.JobStateR\x05state\x12\x18\n" +
@@ -4247,7 +4414,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\rname_contains\x18\x06 \x01(\tR\fnameContains\x12=\n" +
 	"\rlast_outcomes\x18\a \x03(\x0e2\x18.raftsched.v1.RunOutcomeR\flastOutcomes\x12\x1c\n" +
 	"\trecurring\x18\x14 \x01(\bR\trecurring\x12!\n" +
-	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x1a9\n" +
+	"\fsearch_steps\x18\x15 \x01(\bR\vsearchSteps\x12\"\n" +
+	"\rparent_job_id\x18\x16 \x01(\x04R\vparentJobId\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x01\n" +
@@ -4367,13 +4535,14 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\fCalendarRule\x12\x1d\n" +
 	"\x19CALENDAR_RULE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CALENDAR_RULE_EXCLUDE\x10\x01\x12\x1f\n" +
-	"\x1bCALENDAR_RULE_NEXT_OPEN_DAY\x10\x02*\xb2\x01\n" +
+	"\x1bCALENDAR_RULE_NEXT_OPEN_DAY\x10\x02*\xd2\x01\n" +
 	"\x0eDependencyRule\x12\x1f\n" +
 	"\x1bDEPENDENCY_RULE_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bDEPENDENCY_RULE_ALL_SUCCESS\x10\x01\x12\x1c\n" +
 	"\x18DEPENDENCY_RULE_ALL_DONE\x10\x02\x12\x1f\n" +
 	"\x1bDEPENDENCY_RULE_ANY_SUCCESS\x10\x03\x12\x1f\n" +
-	"\x1bDEPENDENCY_RULE_NONE_FAILED\x10\x04*b\n" +
+	"\x1bDEPENDENCY_RULE_NONE_FAILED\x10\x04\x12\x1e\n" +
+	"\x1aDEPENDENCY_RULE_ANY_FAILED\x10\x05*b\n" +
 	"\aBackoff\x12\x17\n" +
 	"\x13BACKOFF_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13BACKOFF_EXPONENTIAL\x10\x01\x12\x11\n" +
@@ -4459,7 +4628,7 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_raftsched_v1_job_proto_goTypes = []any{
 	(JitterMode)(0),                 // 0: raftsched.v1.JitterMode
 	(GapPolicy)(0),                  // 1: raftsched.v1.GapPolicy
@@ -4474,171 +4643,175 @@ var file_raftsched_v1_job_proto_goTypes = []any{
 	(JobOrder)(0),                   // 10: raftsched.v1.JobOrder
 	(ScheduleMarkKind)(0),           // 11: raftsched.v1.ScheduleMarkKind
 	(*Job)(nil),                     // 12: raftsched.v1.Job
-	(*Cron)(nil),                    // 13: raftsched.v1.Cron
-	(*CalendarUse)(nil),             // 14: raftsched.v1.CalendarUse
-	(*Interval)(nil),                // 15: raftsched.v1.Interval
-	(*Dependencies)(nil),            // 16: raftsched.v1.Dependencies
-	(*RetryPolicy)(nil),             // 17: raftsched.v1.RetryPolicy
-	(*Retention)(nil),               // 18: raftsched.v1.Retention
-	(*Run)(nil),                     // 19: raftsched.v1.Run
-	(*CreateJobRequest)(nil),        // 20: raftsched.v1.CreateJobRequest
-	(*CreateJobResponse)(nil),       // 21: raftsched.v1.CreateJobResponse
-	(*BatchCreateJobsRequest)(nil),  // 22: raftsched.v1.BatchCreateJobsRequest
-	(*BatchCreateJobsResponse)(nil), // 23: raftsched.v1.BatchCreateJobsResponse
-	(*BulkCreateJobsRequest)(nil),   // 24: raftsched.v1.BulkCreateJobsRequest
-	(*BulkCreateJobsResponse)(nil),  // 25: raftsched.v1.BulkCreateJobsResponse
-	(*CreateOutcome)(nil),           // 26: raftsched.v1.CreateOutcome
-	(*CreateError)(nil),             // 27: raftsched.v1.CreateError
-	(*ReadOptions)(nil),             // 28: raftsched.v1.ReadOptions
-	(*GetJobRequest)(nil),           // 29: raftsched.v1.GetJobRequest
-	(*JobName)(nil),                 // 30: raftsched.v1.JobName
-	(*GetJobResponse)(nil),          // 31: raftsched.v1.GetJobResponse
-	(*ListJobsRequest)(nil),         // 32: raftsched.v1.ListJobsRequest
-	(*SearchProgress)(nil),          // 33: raftsched.v1.SearchProgress
-	(*JobFilter)(nil),               // 34: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),        // 35: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),        // 36: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),       // 37: raftsched.v1.CancelJobResponse
-	(*UpdateJobRequest)(nil),        // 38: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),       // 39: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),         // 40: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),        // 41: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),        // 42: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),       // 43: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),       // 44: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),      // 45: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),    // 46: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),   // 47: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),        // 48: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),  // 49: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil), // 50: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),            // 51: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),       // 52: raftsched.v1.DeleteJobResponse
-	nil,                             // 53: raftsched.v1.Job.LabelsEntry
-	nil,                             // 54: raftsched.v1.JobFilter.LabelsEntry
-	(*timestamppb.Timestamp)(nil),   // 55: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
-	(*anypb.Any)(nil),               // 57: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),   // 58: google.protobuf.FieldMask
+	(*Parent)(nil),                  // 13: raftsched.v1.Parent
+	(*ChildCounts)(nil),             // 14: raftsched.v1.ChildCounts
+	(*Cron)(nil),                    // 15: raftsched.v1.Cron
+	(*CalendarUse)(nil),             // 16: raftsched.v1.CalendarUse
+	(*Interval)(nil),                // 17: raftsched.v1.Interval
+	(*Dependencies)(nil),            // 18: raftsched.v1.Dependencies
+	(*RetryPolicy)(nil),             // 19: raftsched.v1.RetryPolicy
+	(*Retention)(nil),               // 20: raftsched.v1.Retention
+	(*Run)(nil),                     // 21: raftsched.v1.Run
+	(*CreateJobRequest)(nil),        // 22: raftsched.v1.CreateJobRequest
+	(*CreateJobResponse)(nil),       // 23: raftsched.v1.CreateJobResponse
+	(*BatchCreateJobsRequest)(nil),  // 24: raftsched.v1.BatchCreateJobsRequest
+	(*BatchCreateJobsResponse)(nil), // 25: raftsched.v1.BatchCreateJobsResponse
+	(*BulkCreateJobsRequest)(nil),   // 26: raftsched.v1.BulkCreateJobsRequest
+	(*BulkCreateJobsResponse)(nil),  // 27: raftsched.v1.BulkCreateJobsResponse
+	(*CreateOutcome)(nil),           // 28: raftsched.v1.CreateOutcome
+	(*CreateError)(nil),             // 29: raftsched.v1.CreateError
+	(*ReadOptions)(nil),             // 30: raftsched.v1.ReadOptions
+	(*GetJobRequest)(nil),           // 31: raftsched.v1.GetJobRequest
+	(*JobName)(nil),                 // 32: raftsched.v1.JobName
+	(*GetJobResponse)(nil),          // 33: raftsched.v1.GetJobResponse
+	(*ListJobsRequest)(nil),         // 34: raftsched.v1.ListJobsRequest
+	(*SearchProgress)(nil),          // 35: raftsched.v1.SearchProgress
+	(*JobFilter)(nil),               // 36: raftsched.v1.JobFilter
+	(*ListJobsResponse)(nil),        // 37: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),        // 38: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),       // 39: raftsched.v1.CancelJobResponse
+	(*UpdateJobRequest)(nil),        // 40: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),       // 41: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),         // 42: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),        // 43: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),        // 44: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),       // 45: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),       // 46: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),      // 47: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),    // 48: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),   // 49: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),        // 50: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),  // 51: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil), // 52: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),            // 53: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),       // 54: raftsched.v1.DeleteJobResponse
+	nil,                             // 55: raftsched.v1.Job.LabelsEntry
+	nil,                             // 56: raftsched.v1.JobFilter.LabelsEntry
+	(*timestamppb.Timestamp)(nil),   // 57: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 58: google.protobuf.Duration
+	(*anypb.Any)(nil),               // 59: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),   // 60: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	53, // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	55, // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
-	13, // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
-	15, // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
-	16, // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	56, // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	56, // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
-	17, // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	56, // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	56, // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	6,  // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
-	7,  // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
-	18, // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	56, // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	56, // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
-	8,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	55, // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	55, // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	55, // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	55, // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
-	19, // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
-	19, // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
-	0,  // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	56, // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	56, // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
-	1,  // 25: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
-	2,  // 26: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	55, // 27: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	55, // 28: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
-	14, // 29: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
-	3,  // 30: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	56, // 31: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	55, // 32: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	55, // 33: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
-	4,  // 34: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	56, // 35: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	56, // 36: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
-	5,  // 37: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	56, // 38: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	56, // 39: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	55, // 40: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
-	9,  // 41: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	55, // 42: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	55, // 43: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	12, // 44: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
-	12, // 45: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
-	12, // 46: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
-	20, // 47: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	26, // 48: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	21, // 49: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	27, // 50: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	57, // 51: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	30, // 52: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	28, // 53: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	12, // 54: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	34, // 55: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	28, // 56: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	10, // 57: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	8,  // 58: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	54, // 59: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	9,  // 60: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	12, // 61: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	33, // 62: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	30, // 63: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	12, // 64: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	12, // 65: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	58, // 66: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	30, // 67: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	12, // 68: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	30, // 69: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	12, // 70: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	30, // 71: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	12, // 72: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	30, // 73: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	55, // 74: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	55, // 75: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	30, // 76: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	12, // 77: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	30, // 78: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	12, // 79: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	55, // 80: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	55, // 81: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	51, // 82: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	11, // 83: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	55, // 84: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	55, // 85: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	20, // 86: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	22, // 87: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	24, // 88: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	29, // 89: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	32, // 90: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	36, // 91: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	38, // 92: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	40, // 93: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	42, // 94: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	44, // 95: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	46, // 96: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	48, // 97: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	49, // 98: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	21, // 99: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	23, // 100: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	25, // 101: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	31, // 102: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	35, // 103: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	37, // 104: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	39, // 105: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	41, // 106: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	43, // 107: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	45, // 108: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	47, // 109: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	52, // 110: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	50, // 111: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	99, // [99:112] is the sub-list for method output_type
-	86, // [86:99] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	55,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	57,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	15,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
+	17,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
+	18,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
+	58,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	58,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	19,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
+	58,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	58,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	6,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
+	7,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
+	20,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
+	58,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	58,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	8,   // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
+	57,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	57,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	57,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	57,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	21,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
+	21,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
+	0,   // 22: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
+	58,  // 23: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	58,  // 24: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	13,  // 25: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
+	14,  // 26: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
+	1,   // 27: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
+	2,   // 28: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
+	57,  // 29: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	57,  // 30: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	16,  // 31: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
+	3,   // 32: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
+	58,  // 33: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	57,  // 34: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	57,  // 35: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	4,   // 36: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
+	58,  // 37: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	58,  // 38: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	5,   // 39: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
+	58,  // 40: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	58,  // 41: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	57,  // 42: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	9,   // 43: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
+	57,  // 44: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	57,  // 45: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	12,  // 46: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
+	12,  // 47: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
+	12,  // 48: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
+	22,  // 49: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
+	28,  // 50: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	23,  // 51: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	29,  // 52: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	59,  // 53: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	32,  // 54: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	30,  // 55: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 56: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	36,  // 57: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	30,  // 58: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	10,  // 59: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	8,   // 60: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	56,  // 61: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	9,   // 62: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	12,  // 63: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	35,  // 64: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	32,  // 65: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	12,  // 66: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	12,  // 67: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	60,  // 68: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	32,  // 69: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	12,  // 70: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	32,  // 71: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	12,  // 72: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	32,  // 73: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	12,  // 74: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	32,  // 75: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	57,  // 76: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	57,  // 77: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	32,  // 78: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	12,  // 79: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	32,  // 80: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	12,  // 81: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	57,  // 82: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	57,  // 83: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	53,  // 84: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	11,  // 85: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	57,  // 86: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	57,  // 87: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	22,  // 88: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	24,  // 89: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	26,  // 90: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	31,  // 91: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	34,  // 92: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	38,  // 93: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	40,  // 94: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	42,  // 95: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	44,  // 96: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	46,  // 97: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	48,  // 98: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	50,  // 99: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	51,  // 100: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	23,  // 101: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	25,  // 102: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	27,  // 103: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	33,  // 104: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	37,  // 105: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	39,  // 106: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	41,  // 107: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	43,  // 108: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	45,  // 109: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	47,  // 110: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	49,  // 111: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	54,  // 112: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	52,  // 113: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	101, // [101:114] is the sub-list for method output_type
+	88,  // [88:101] is the sub-list for method input_type
+	88,  // [88:88] is the sub-list for extension type_name
+	88,  // [88:88] is the sub-list for extension extendee
+	0,   // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -4653,30 +4826,30 @@ func file_raftsched_v1_job_proto_init() {
 		(*Job_Dependencies)(nil),
 		(*Job_Delay)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[8].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[10].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[14].OneofWrappers = []any{
+	file_raftsched_v1_job_proto_msgTypes[12].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[16].OneofWrappers = []any{
 		(*CreateOutcome_Created)(nil),
 		(*CreateOutcome_Error)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[17].OneofWrappers = []any{
+	file_raftsched_v1_job_proto_msgTypes[19].OneofWrappers = []any{
 		(*GetJobRequest_Id)(nil),
 		(*GetJobRequest_Name)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[24].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[26].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[28].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[30].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[32].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[34].OneofWrappers = []any{}
 	file_raftsched_v1_job_proto_msgTypes[36].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   43,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

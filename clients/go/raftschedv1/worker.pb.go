@@ -1090,7 +1090,10 @@ type UpstreamExecution struct {
 	JobId       uint64 `protobuf:"fixed64,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	ExecutionId uint64 `protobuf:"fixed64,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// Since 0.2.0.
-	State         UpstreamState `protobuf:"varint,4,opt,name=state,proto3,enum=raftsched.v1.UpstreamState" json:"state,omitempty"`
+	State UpstreamState `protobuf:"varint,4,opt,name=state,proto3,enum=raftsched.v1.UpstreamState" json:"state,omitempty"`
+	// In the state FAILED: the dead letter's error, and its class. Since 0.4.0.
+	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	ErrorClass    string `protobuf:"bytes,6,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1151,6 +1154,20 @@ func (x *UpstreamExecution) GetState() UpstreamState {
 		return x.State
 	}
 	return UpstreamState_UPSTREAM_STATE_UNSPECIFIED
+}
+
+func (x *UpstreamExecution) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *UpstreamExecution) GetErrorClass() string {
+	if x != nil {
+		return x.ErrorClass
+	}
+	return ""
 }
 
 // Settings that many jobs share.
@@ -2400,12 +2417,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x02 \x03(\v2\x1f.raftsched.v1.UpstreamExecutionR\n" +
 	"executions\x127\n" +
-	"\x06others\x18\x03 \x03(\v2\x1f.raftsched.v1.UpstreamExecutionR\x06others\"\x94\x01\n" +
+	"\x06others\x18\x03 \x03(\v2\x1f.raftsched.v1.UpstreamExecutionR\x06others\"\xcb\x01\n" +
 	"\x11UpstreamExecution\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x06R\x05jobId\x12!\n" +
 	"\fexecution_id\x18\x03 \x01(\x06R\vexecutionId\x121\n" +
-	"\x05state\x18\x04 \x01(\x0e2\x1b.raftsched.v1.UpstreamStateR\x05state\"\xdb\x01\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x1b.raftsched.v1.UpstreamStateR\x05state\x12\x14\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1f\n" +
+	"\verror_class\x18\x06 \x01(\tR\n" +
+	"errorClass\"\xdb\x01\n" +
 	"\aJobKind\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x14\n" +

@@ -9,18 +9,20 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("namespace", "key", "token", "keep", "execution_id")
+    __slots__ = ("namespace", "key", "token", "keep", "execution_id", "keep_while_unfinished")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     token: int
     keep: _duration_pb2.Duration
     execution_id: int
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ...) -> None: ...
+    keep_while_unfinished: bool
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("claimed", "completed", "result", "owner_token", "expire_time", "index")

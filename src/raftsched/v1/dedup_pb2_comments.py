@@ -8,6 +8,7 @@ COMMENTS = {
     'raftsched.v1.ClaimRequest.key': '1–200 characters. The SDK\'s default is the idempotency key "JOB_ID@SCHEDULED_FOR_MS", in decimal. Use the same form in other languages, so that their handlers claim the same keys.',
     'raftsched.v1.ClaimRequest.token': "The fencing token of the claiming execution's lease. If that lease ends before the key is completed, another attempt may take over the claim.",
     'raftsched.v1.ClaimRequest.keep': 'How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.',
+    'raftsched.v1.ClaimRequest.keep_while_unfinished': 'Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be replayed. Needs cluster level 4.',
     'raftsched.v1.ClaimResponse.completed': 'Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns the key.',
     'raftsched.v1.CompleteRequest.result': 'Up to 64 KiB.',
     'raftsched.v1.BulkChangeKeysRequest': 'Contains 1–250 completions and claims in total, of up to 1 MiB together.',

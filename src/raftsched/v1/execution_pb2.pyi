@@ -94,7 +94,7 @@ RESULT_ENCODING_JSON: ResultEncoding
 RESULT_ENCODING_JSON_BYTES: ResultEncoding
 
 class Execution(_message.Message):
-    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress")
+    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting")
     ID_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -126,6 +126,9 @@ class Execution(_message.Message):
     FAILURE_GROUP_FIELD_NUMBER: _ClassVar[int]
     CHANGE_TIME_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
     id: int
     job_id: int
     scheduled_for: _timestamp_pb2.Timestamp
@@ -157,7 +160,18 @@ class Execution(_message.Message):
     failure_group: str
     change_time: _timestamp_pb2.Timestamp
     progress: Progress
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ...) -> None: ...
+    parent: _job_pb2.Parent
+    children: _job_pb2.ChildCounts
+    waiting: Waiting
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ...) -> None: ...
+
+class Waiting(_message.Message):
+    __slots__ = ("signal", "returned")
+    SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    RETURNED_FIELD_NUMBER: _ClassVar[int]
+    signal: str
+    returned: bool
+    def __init__(self, signal: _Optional[str] = ..., returned: bool = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("value", "total", "message", "attempt", "report_time")
@@ -174,7 +188,7 @@ class Progress(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., total: _Optional[float] = ..., message: _Optional[str] = ..., attempt: _Optional[int] = ..., report_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ExecutionFilter(_message.Message):
-    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps")
+    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps", "parent_job_id")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -197,6 +211,7 @@ class ExecutionFilter(_message.Message):
     NAME_CONTAINS_FIELD_NUMBER: _ClassVar[int]
     UNRESOLVED_FIELD_NUMBER: _ClassVar[int]
     SEARCH_STEPS_FIELD_NUMBER: _ClassVar[int]
+    PARENT_JOB_ID_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     states: _containers.RepeatedScalarFieldContainer[ExecutionState]
     handler: str
@@ -212,7 +227,8 @@ class ExecutionFilter(_message.Message):
     name_contains: str
     unresolved: bool
     search_steps: bool
-    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ...) -> None: ...
+    parent_job_id: int
+    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ...) -> None: ...
 
 class Attempt(_message.Message):
     __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token", "output")

@@ -42,6 +42,7 @@ class DependencyRule(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     DEPENDENCY_RULE_ALL_DONE: _ClassVar[DependencyRule]
     DEPENDENCY_RULE_ANY_SUCCESS: _ClassVar[DependencyRule]
     DEPENDENCY_RULE_NONE_FAILED: _ClassVar[DependencyRule]
+    DEPENDENCY_RULE_ANY_FAILED: _ClassVar[DependencyRule]
 
 class Backoff(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -127,6 +128,7 @@ DEPENDENCY_RULE_ALL_SUCCESS: DependencyRule
 DEPENDENCY_RULE_ALL_DONE: DependencyRule
 DEPENDENCY_RULE_ANY_SUCCESS: DependencyRule
 DEPENDENCY_RULE_NONE_FAILED: DependencyRule
+DEPENDENCY_RULE_ANY_FAILED: DependencyRule
 BACKOFF_UNSPECIFIED: Backoff
 BACKOFF_EXPONENTIAL: Backoff
 BACKOFF_FIXED: Backoff
@@ -175,7 +177,7 @@ SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: ScheduleMarkKind
 SCHEDULE_MARK_KIND_EXCLUDED: ScheduleMarkKind
 
 class Job(_message.Message):
-    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "workflow_name", "step", "cron_words", "wait_reason", "awaits_replay", "earlier_ids", "last_run", "recent_runs", "jitter_mode", "start_delay", "end_delay")
+    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "workflow_name", "step", "cron_words", "wait_reason", "awaits_replay", "earlier_ids", "last_run", "recent_runs", "jitter_mode", "start_delay", "end_delay", "parent", "children")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -233,6 +235,8 @@ class Job(_message.Message):
     JITTER_MODE_FIELD_NUMBER: _ClassVar[int]
     START_DELAY_FIELD_NUMBER: _ClassVar[int]
     END_DELAY_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
     id: int
     namespace: str
     name: str
@@ -283,7 +287,29 @@ class Job(_message.Message):
     jitter_mode: JitterMode
     start_delay: _duration_pb2.Duration
     end_delay: _duration_pb2.Duration
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., cron_words: _Optional[str] = ..., wait_reason: _Optional[str] = ..., awaits_replay: bool = ..., earlier_ids: _Optional[_Iterable[int]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    parent: Parent
+    children: ChildCounts
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., cron_words: _Optional[str] = ..., wait_reason: _Optional[str] = ..., awaits_replay: bool = ..., earlier_ids: _Optional[_Iterable[int]] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., parent: _Optional[_Union[Parent, _Mapping]] = ..., children: _Optional[_Union[ChildCounts, _Mapping]] = ...) -> None: ...
+
+class Parent(_message.Message):
+    __slots__ = ("job_id", "execution_id")
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    job_id: int
+    execution_id: int
+    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ...) -> None: ...
+
+class ChildCounts(_message.Message):
+    __slots__ = ("total", "unfinished", "succeeded", "failed")
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    UNFINISHED_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    total: int
+    unfinished: int
+    succeeded: int
+    failed: int
+    def __init__(self, total: _Optional[int] = ..., unfinished: _Optional[int] = ..., succeeded: _Optional[int] = ..., failed: _Optional[int] = ...) -> None: ...
 
 class Cron(_message.Message):
     __slots__ = ("expression", "time_zone", "more_expressions", "exclude", "gap", "fold", "start", "end", "calendars")
@@ -508,7 +534,7 @@ class SearchProgress(_message.Message):
     def __init__(self, fraction: _Optional[float] = ...) -> None: ...
 
 class JobFilter(_message.Message):
-    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps")
+    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps", "parent_job_id")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -525,6 +551,7 @@ class JobFilter(_message.Message):
     LAST_OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     RECURRING_FIELD_NUMBER: _ClassVar[int]
     SEARCH_STEPS_FIELD_NUMBER: _ClassVar[int]
+    PARENT_JOB_ID_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     state: JobState
     handler: str
@@ -534,7 +561,8 @@ class JobFilter(_message.Message):
     last_outcomes: _containers.RepeatedScalarFieldContainer[RunOutcome]
     recurring: bool
     search_steps: bool
-    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ...) -> None: ...
+    parent_job_id: int
+    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next_page_token", "index", "progress")

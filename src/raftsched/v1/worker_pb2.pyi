@@ -181,16 +181,20 @@ class Upstreams(_message.Message):
     def __init__(self, execution_id: _Optional[int] = ..., executions: _Optional[_Iterable[_Union[UpstreamExecution, _Mapping]]] = ..., others: _Optional[_Iterable[_Union[UpstreamExecution, _Mapping]]] = ...) -> None: ...
 
 class UpstreamExecution(_message.Message):
-    __slots__ = ("node", "job_id", "execution_id", "state")
+    __slots__ = ("node", "job_id", "execution_id", "state", "error", "error_class")
     NODE_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     node: str
     job_id: int
     execution_id: int
     state: UpstreamState
-    def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ...) -> None: ...
+    error: str
+    error_class: str
+    def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class JobKind(_message.Message):
     __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")

@@ -33,6 +33,7 @@ COMMENTS = {
     'raftsched.v1.Upstreams.others': 'The upstreams that never ran or have not ended; their execution_id is 0. Since 0.2.0.',
     'raftsched.v1.UpstreamExecution.node': "The upstream's name in its workflow; empty outside a workflow.",
     'raftsched.v1.UpstreamExecution.state': 'Since 0.2.0.',
+    'raftsched.v1.UpstreamExecution.error': "In the state FAILED: the dead letter's error, and its class. Since 0.4.0.",
     'raftsched.v1.UpstreamState': 'The way in which an upstream ended, at the time of the lease.',
     'raftsched.v1.UpstreamState.UPSTREAM_STATE_FAILED': "The upstream's execution became a dead letter.",
     'raftsched.v1.UpstreamState.UPSTREAM_STATE_UPSTREAM_FAILED': 'The upstream never ran, because its own rule could not be met.',

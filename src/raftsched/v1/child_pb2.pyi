@@ -1,0 +1,183 @@
+from google.protobuf import duration_pb2 as _duration_pb2
+from raftsched.v1 import execution_pb2 as _execution_pb2
+from raftsched.v1 import job_pb2 as _job_pb2
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class WaitOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    WAIT_OUTCOME_UNSPECIFIED: _ClassVar[WaitOutcome]
+    WAIT_OUTCOME_SUSPEND: _ClassVar[WaitOutcome]
+    WAIT_OUTCOME_DONE: _ClassVar[WaitOutcome]
+    WAIT_OUTCOME_CHILD_FAILED: _ClassVar[WaitOutcome]
+    WAIT_OUTCOME_TIMED_OUT: _ClassVar[WaitOutcome]
+WAIT_OUTCOME_UNSPECIFIED: WaitOutcome
+WAIT_OUTCOME_SUSPEND: WaitOutcome
+WAIT_OUTCOME_DONE: WaitOutcome
+WAIT_OUTCOME_CHILD_FAILED: WaitOutcome
+WAIT_OUTCOME_TIMED_OUT: WaitOutcome
+
+class SpawnChildrenRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "key", "upload", "offset", "jobs", "last")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    UPLOAD_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    key: str
+    upload: int
+    offset: int
+    jobs: _containers.RepeatedCompositeFieldContainer[_job_pb2.Job]
+    last: bool
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., last: bool = ...) -> None: ...
+
+class SpawnChildrenResponse(_message.Message):
+    __slots__ = ("spawn", "count", "index")
+    SPAWN_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    spawn: int
+    count: int
+    index: int
+    def __init__(self, spawn: _Optional[int] = ..., count: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
+
+class CheckWaitRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_SPAWN_FIELD_NUMBER: _ClassVar[int]
+    FAIL_FAST_FIELD_NUMBER: _ClassVar[int]
+    SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    REPEAT_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    after_spawn: int
+    through_spawn: int
+    fail_fast: bool
+    signal: str
+    repeat: int
+    timeout: _duration_pb2.Duration
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class CheckWaitResponse(_message.Message):
+    __slots__ = ("outcome", "children", "value", "encoding", "index")
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    outcome: WaitOutcome
+    children: _job_pb2.ChildCounts
+    value: bytes
+    encoding: _execution_pb2.ResultEncoding
+    index: int
+    def __init__(self, outcome: _Optional[_Union[WaitOutcome, str]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class CancelChildrenRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "spawn")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SPAWN_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    spawn: int
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., spawn: _Optional[int] = ...) -> None: ...
+
+class CancelChildrenResponse(_message.Message):
+    __slots__ = ("index",)
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    def __init__(self, index: _Optional[int] = ...) -> None: ...
+
+class ListChildrenRequest(_message.Message):
+    __slots__ = ("execution_id", "spawn", "failed_only", "with_results", "page_size", "page_token", "read")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    SPAWN_FIELD_NUMBER: _ClassVar[int]
+    FAILED_ONLY_FIELD_NUMBER: _ClassVar[int]
+    WITH_RESULTS_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    spawn: int
+    failed_only: bool
+    with_results: bool
+    page_size: int
+    page_token: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, execution_id: _Optional[int] = ..., spawn: _Optional[int] = ..., failed_only: bool = ..., with_results: bool = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class ListChildrenResponse(_message.Message):
+    __slots__ = ("children", "next_page_token", "counts", "index")
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    COUNTS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    children: _containers.RepeatedCompositeFieldContainer[Child]
+    next_page_token: str
+    counts: _job_pb2.ChildCounts
+    index: int
+    def __init__(self, children: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., counts: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class Child(_message.Message):
+    __slots__ = ("key", "position", "job_id", "handler", "state", "execution_id", "result", "encoding", "error", "error_class", "children")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    CHILDREN_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    position: int
+    job_id: int
+    handler: str
+    state: _job_pb2.JobState
+    execution_id: int
+    result: bytes
+    encoding: _execution_pb2.ResultEncoding
+    error: str
+    error_class: str
+    children: _job_pb2.ChildCounts
+    def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ...) -> None: ...
+
+class SignalJobRequest(_message.Message):
+    __slots__ = ("id", "name", "execution_id", "signal", "value", "encoding")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    ENCODING_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    name: _job_pb2.JobName
+    execution_id: int
+    signal: str
+    value: bytes
+    encoding: _execution_pb2.ResultEncoding
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., execution_id: _Optional[int] = ..., signal: _Optional[str] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ...) -> None: ...
+
+class SignalJobResponse(_message.Message):
+    __slots__ = ("job_id", "existed", "index")
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    EXISTED_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    job_id: int
+    existed: bool
+    index: int
+    def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
