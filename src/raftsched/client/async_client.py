@@ -11,6 +11,7 @@ from raftsched.client.calls.audit_calls import AuditCalls
 from raftsched.client.calls.backfill_calls import BackfillCalls
 from raftsched.client.calls.bulk_calls import BulkCalls
 from raftsched.client.calls.calendar_calls import CalendarCalls
+from raftsched.client.calls.child_calls import ChildCalls
 from raftsched.client.calls.cluster_calls import ClusterCalls
 from raftsched.client.calls.create_calls import CreateCalls
 from raftsched.client.calls.ensure_calls import EnsureCalls
@@ -60,6 +61,7 @@ class Client(
     BulkCalls,
     CreateCalls,
     CalendarCalls,
+    ChildCalls,
     ExplainCalls,
     ForecastCalls,
     QueueCalls,

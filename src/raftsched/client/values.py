@@ -211,6 +211,54 @@ class JobSpec:
 
 
 @frozen(kw_only=True)
+class Parent:
+    """The execution that has spawned a job or, if that execution was replayed, its replay."""
+
+    job_id: int
+    execution_id: int
+
+
+@frozen(kw_only=True)
+class ChildCounts:
+    """The numbers of an execution's direct children. `total` is the sum of the other three."""
+
+    total: int
+    unfinished: int
+    succeeded: int
+    # Dead letters, and children that were cancelled or missed their start deadline.
+    failed: int
+
+
+@frozen(kw_only=True)
+class Child:
+    """A job that an execution has spawned."""
+
+    # The key of the child's spawn, and the child's position in that spawn, from 0.
+    key: str
+    position: int
+    job_id: int
+    handler: str
+    state: JobState
+    # The newest execution; None if the job has not fired.
+    execution_id: int | None
+    # Why the child ended without success.
+    error: str
+    error_class: str
+    # The child's own children, if it has spawned any.
+    children: ChildCounts | None
+
+
+@frozen(kw_only=True)
+class Waiting:
+    """What a suspended execution waits for."""
+
+    # The signal's name; empty in a wait for children.
+    signal: str
+    # True if the handler has returned. The execution then ends with its last child, and does not run again.
+    returned: bool
+
+
+@frozen(kw_only=True)
 class Job:
     """A registered job, with its settings and current state. JobSpec explains the settings."""
 
@@ -290,6 +338,10 @@ class Job:
     start_deadline: timedelta | None = None
     retention: Retention = Retention()
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
+    # The execution that has spawned this job, if any.
+    parent: Parent | None = field(default=None, compare=False)
+    # The children of the newest execution, if it has any. Only `get` and `get_by_name` set it.
+    children: ChildCounts | None = field(default=None, compare=False)
 
 
 @frozen(kw_only=True)
@@ -362,6 +414,12 @@ class Execution:
     payload: bytes | None = field(default=None, compare=False)
     # The last progress that any attempt has reported. Only `get_execution` sets it.
     progress: Progress | None = field(default=None, compare=False)
+    # The execution that has spawned this execution's job, if any.
+    parent: Parent | None = field(default=None, compare=False)
+    # None if the execution has spawned nothing.
+    children: ChildCounts | None = field(default=None, compare=False)
+    # Set while the execution is SNOOZED in a wait. `retry_time` is then the wait's timeout, or None.
+    waiting: Waiting | None = field(default=None, compare=False)
 
 
 @frozen(kw_only=True)

@@ -18,13 +18,23 @@ class KeyCalls(ClientPart):
     """The deduplication key methods of Client. Concurrent calls are coalesced into bulk requests."""
 
     async def claim_key(
-        self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | float | None = None
+        self,
+        key: str,
+        *,
+        execution_id: int,
+        token: int,
+        namespace: str = "",
+        keep: timedelta | float | None = None,
+        keep_while_unfinished: bool = False,
     ) -> KeyClaim:
         """Claims a deduplication key for the attempt with this execution id and fencing token. Safe to repeat.
 
         The first attempt to claim the key gets `claimed`. If its lease ends before it completes the key, the next claim
         succeeds. The key is stored for `keep` after its last change, 7 days by default. Raises LeaseOver if the
         caller's own lease has ended.
+
+        With `keep_while_unfinished`, the key also stays while the execution is unfinished or can be replayed. That
+        needs cluster level 4.
         """
         request = build(
             dedup_pb2.ClaimRequest,
@@ -33,6 +43,8 @@ class KeyCalls(ClientPart):
             execution_id=execution_id,
             token=token,
         )
+        if keep_while_unfinished:
+            request.keep_while_unfinished = True
         if keep is not None:
             set_duration(request.keep, keep, "keep")
         response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)

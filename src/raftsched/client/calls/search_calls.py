@@ -55,6 +55,7 @@ class SearchCalls(ClientPart):
         on_progress: OnProgress | None = None,
         recurring: bool = False,
         search_steps: bool = False,
+        parent_job_id: int | None = None,
     ) -> AsyncIterator[Job]:
         """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -73,6 +74,7 @@ class SearchCalls(ClientPart):
             last_outcome=last_outcome,
             recurring=recurring,
             search_steps=search_steps,
+            parent_job_id=parent_job_id,
         )
         request = build(
             job_pb2.ListJobsRequest,

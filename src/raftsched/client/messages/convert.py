@@ -134,6 +134,8 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         earlier_ids=tuple(job.earlier_ids),
         last_run=run_value(job.last_run) if job.HasField("last_run") else None,
         recent_runs=tuple(map(run_value, job.recent_runs)),
+        parent=from_message(values.Parent, job.parent) if job.HasField("parent") else None,
+        children=from_message(values.ChildCounts, job.children) if job.HasField("children") else None,
         pause_time=optional_time(job, "pause_time"),
         retention=values.Retention(
             max_age=span_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
@@ -210,6 +212,9 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         change_time=optional_time(execution, "change_time"),
         discarded=execution.discarded,
         attempts=tuple(map(_attempt, execution.attempts)),
+        parent=from_message(values.Parent, execution.parent) if execution.HasField("parent") else None,
+        children=from_message(values.ChildCounts, execution.children) if execution.HasField("children") else None,
+        waiting=from_message(values.Waiting, execution.waiting) if execution.HasField("waiting") else None,
         progress=_progress(execution.progress) if execution.HasField("progress") else None,
     )
 

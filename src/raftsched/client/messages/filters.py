@@ -24,6 +24,8 @@ class _SharedFilter(TypedDict, total=False):
     name_contains: str
     # Makes `name_contains` also match the text "workflow / step" of a workflow's steps.
     search_steps: bool
+    # Selects the direct children of the job with this id.
+    parent_job_id: int | None
 
 
 class JobFilter(_SharedFilter, total=False):

@@ -82,6 +82,11 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.CreateGrantRequest.replace": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.overlap": NewField("0.4.0"),
     "raftsched.v1.CreateGrantRequest.reinstate": NewField("0.4.0", is_droppable_if_false=True),
+    "raftsched.v1.Job.parent": NewField("0.4.0", is_droppable=True),
+    "raftsched.v1.Job.children": NewField("0.4.0", is_droppable=True),
+    "raftsched.v1.JobFilter.parent_job_id": NewField("0.4.0"),
+    "raftsched.v1.ExecutionFilter.parent_job_id": NewField("0.4.0"),
+    "raftsched.v1.ClaimRequest.keep_while_unfinished": NewField("0.4.0"),
     "raftsched.v1.Grant.expired": NewField("0.4.0", is_droppable=True),
     "raftsched.v1.Grant.overlap_end_time": NewField("0.4.0", is_droppable=True),
 }

@@ -18,6 +18,7 @@ from raftsched.v1 import (
     backfill_pb2,
     bulk_pb2,
     calendar_pb2,
+    child_pb2,
     cluster_pb2,
     dedup_pb2,
     event_pb2,
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from raftsched.v1.backfill_pb2_grpc import BackfillServiceAsyncStub
     from raftsched.v1.bulk_pb2_grpc import BulkServiceAsyncStub
     from raftsched.v1.calendar_pb2_grpc import CalendarServiceAsyncStub
+    from raftsched.v1.child_pb2_grpc import ChildServiceAsyncStub
     from raftsched.v1.cluster_pb2_grpc import ClusterServiceAsyncStub
     from raftsched.v1.dedup_pb2_grpc import DedupServiceAsyncStub
     from raftsched.v1.event_pb2_grpc import EventServiceAsyncStub
@@ -99,6 +101,7 @@ class Stubs:
 
         self.jobs: JobServiceAsyncStub = stub(job_pb2)
         self.executions: ExecutionServiceAsyncStub = stub(execution_pb2)
+        self.children: ChildServiceAsyncStub = stub(child_pb2)
         self.cluster: ClusterServiceAsyncStub = stub(cluster_pb2)
         self.calendars: CalendarServiceAsyncStub = stub(calendar_pb2)
         self.apply: ApplyServiceAsyncStub = stub(apply_pb2)

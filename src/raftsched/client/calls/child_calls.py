@@ -1,0 +1,50 @@
+"""Client methods for children and signals. A handler spawns and waits through its context; see `family.py`."""
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages.decoding import from_message
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.fields import build
+from raftsched.client.messages.names import key_fields
+from raftsched.client.messages.results import encode_result, encodings_of
+from raftsched.client.values import Child
+from raftsched.v1 import child_pb2
+
+
+class ChildCalls(ClientPart):
+    """The methods of Client for children and signals. They need cluster level 4."""
+
+    def children(
+        self, execution_id: int, *, failed_only: bool = False, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Child]:
+        """Lists an execution's direct children, in the order of spawning. Raises ExecutionNotFound."""
+        request = build(
+            child_pb2.ListChildrenRequest, execution_id=execution_id, failed_only=failed_only, page_size=page_size
+        )
+        pages = self._pages(lambda stubs: stubs.children.ListChildren, request, linearizable)
+        return self._items(pages, lambda page: (from_message(Child, child) for child in page.children))
+
+    async def signal(self, job: int | str, name: str, value: Any = None) -> bool:
+        """Sends a signal to a job that runs once. Its handler gets `value` from `context.wait(signal=name)`.
+
+        The signal is kept, so the job need not be waiting or running yet. `value` is bytes, a str or a JSON value, of
+        up to 64 KiB. Safe to repeat: the call returns False if the signal had this value already. Raises SignalConflict
+        if it has another value, and JobNotFound.
+        """
+        return await self._signal(name, value, **key_fields(job, self.namespace))
+
+    async def signal_execution(self, execution_id: int, name: str, value: Any = None) -> bool:
+        """Works like `signal`, for one execution, such as that of a recurring job. Raises ExecutionNotFound."""
+        return await self._signal(name, value, execution_id=execution_id)
+
+    async def _signal(self, signal: str, value: Any, /, **receiver: Any) -> bool:
+        try:
+            encoded = encode_result(value, "is")
+        except PlainFailure as failure:
+            raise InvalidField(str(failure), field="value") from None
+        request = build(child_pb2.SignalJobRequest, **receiver, signal=signal, value=bytes(encoded))
+        (request.encoding,) = encodings_of([encoded])
+        return not (await self._call(lambda stubs: stubs.children.SignalJob, request)).existed
