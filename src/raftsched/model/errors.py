@@ -130,6 +130,13 @@ class IdempotencyConflict(RaftschedError):
     reason = "IDEMPOTENCY_CONFLICT"
 
 
+class SignalConflict(RaftschedError):
+    """That signal was sent before with a different value."""
+
+    code = Code.ALREADY_EXISTS
+    reason = "SIGNAL_CONFLICT"
+
+
 class JobRunning(RaftschedError):
     """An execution of the job is running; it cannot be cancelled now."""
 

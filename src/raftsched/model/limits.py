@@ -176,3 +176,19 @@ WEIGHT_MAX = 100
 CONCURRENCY_KEY_MAX_LENGTH = 100
 # A search for a job's unfinished executions scans at most this many of its newest executions.
 HISTORY_SEARCH_MAX = 1_000
+
+# The children and the spawns of one execution. Each check of a wait reads the counts of its spawns.
+CHILDREN_MAX = 2_000_000
+SPAWNS_MAX = 1_000
+# A job has at most this many ancestors. This also stops a handler that spawns itself without end.
+CHILD_DEPTH_MAX = 10
+SPAWN_KEY_MAX_LENGTH = 200
+# The jobs of one page of a spawn are created in one step.
+SPAWN_PAGE_MAX_JOBS = 1_000
+SPAWN_PAGE_MAX_BYTES = 1024 * 1024
+WAIT_TIMEOUT_MAX_MS = YEAR_MS
+# A handler repeats all its earlier waits whenever it starts again.
+TIMED_OUT_WAITS_MAX = 1_000
+SIGNALS_MAX = 100
+SIGNAL_NAME_MAX_LENGTH = 200
+SIGNAL_MAX_BYTES = 64 * 1024

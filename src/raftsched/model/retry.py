@@ -17,6 +17,10 @@ _SCALE_BITS = 32
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 # The class of the snooze by which a stopping worker releases an execution whose handler it had to interrupt.
 SHUTDOWN_CLASS = "raftsched.Shutdown"
+# The class of the snooze with which an execution waits for its children or a signal.
+WAITING_CLASS = "raftsched.Waiting"
+# The class of a parent that returned, and has a failed child that none of its waits had reported.
+CHILD_FAILED_CLASS = "raftsched.ChildFailed"
 
 
 def is_retryable(error_classes: Iterable[str], non_retryable: Collection[str]) -> bool:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
+from raftsched.store.executions.families import Counts
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
@@ -266,6 +267,32 @@ class LimitStored:
 
 
 @dataclass(frozen=True, slots=True)
+class Spawned:
+    """The result of SpawnChildren: the spawn's number and its children. Both are 0 while the upload is incomplete."""
+
+    spawn: int = 0
+    count: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class WaitChecked:
+    """The result of CheckWait: a raftsched.v1.WaitOutcome, with the children's counts or the signal's value."""
+
+    outcome: int
+    children: Counts
+    value: bytes = b""
+    encoding: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Signalled:
+    """The result of SignalJob. `existed` means that the signal had this value already."""
+
+    job: int
+    existed: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Done:
     """The command succeeded and has no value to return."""
 
@@ -297,6 +324,9 @@ Result = (
     | Acknowledged
     | VerificationStarted
     | LimitStored
+    | Spawned
+    | WaitChecked
+    | Signalled
     | Done
 )
 

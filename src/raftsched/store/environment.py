@@ -133,6 +133,7 @@ class Tables:
     ready_blocks: lmdb._Database
     ready_cursors: lmdb._Database
     expiry: lmdb._Database
+    families: lmdb._Database
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:

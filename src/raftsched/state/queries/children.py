@@ -1,0 +1,129 @@
+"""Reads a job's parent, and an execution's children and wait."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raftsched.model.errors import ExecutionNotFound, InvalidField
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.jobs import get_profile
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions import families, shared_attempts
+from raftsched.store.executions.families import Counts, Family, Spawn, Wait
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table
+from raftsched.v1 import child_pb2, execution_pb2, job_pb2
+
+# A page ends after it has examined this many children, or has reached this size.
+_MOST_EXAMINED = 5_000
+_PAGE_BYTES = 1024 * 1024
+_STATE_OF_ENDED: dict[int, job_pb2.JobState] = {
+    ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
+    ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
+    ExecutionState.CANCELLED: job_pb2.JOB_STATE_CANCELLED,
+}
+_STATE_OF_UNFIRED = {rows.JOB_WAITING: job_pb2.JOB_STATE_SCHEDULED, rows.JOB_PAUSED: job_pb2.JOB_STATE_PAUSED}
+_FAILED = (job_pb2.JOB_STATE_DEAD_LETTER, job_pb2.JOB_STATE_CANCELLED)
+
+
+class ChildPage(NamedTuple):
+    children: list[child_pb2.Child]
+    # The `start` of the next page; None on the last.
+    next_start: tuple[int, int] | None
+    counts: Counts
+
+
+def parent_of(view: View, job: int) -> Family | None:
+    """Returns the family in which the job is a child. Its `job` and `execution` are the parent."""
+    found = families.range_of(view, job)
+    return families.get(view, found.family) if found else None
+
+
+def counts_of(view: View, execution: int) -> Counts | None:
+    """Counts the execution's children; None if it has spawned nothing."""
+    family = families.of_execution(view, execution)
+    return Counts.of(families.spawns(view, family.id)) if family and family.spawns else None
+
+
+def waiting_of(view: View, execution: int, row: rows.ExecutionRow) -> Wait | None:
+    """Returns the wait in which the execution is suspended. Without a timeout, its deadline is `families.NEVER_MS`."""
+    return families.wait_under(view, execution, row.token) if row.status == ExecutionState.SNOOZED else None
+
+
+def sealed_spawn(view: View, execution: int, key: str) -> Spawn | None:
+    family = families.of_execution(view, execution)
+    return families.spawn_of_key(view, family.id, key) if family else None
+
+
+def list_children(
+    view: View,
+    execution: int,
+    *,
+    spawn: int = 0,
+    failed_only: bool = False,
+    with_results: bool = False,
+    start: tuple[int, int] = (0, 0),
+    limit: int,
+) -> ChildPage:
+    """Returns a page of children from `start` on, a spawn and a position. Raises ExecutionNotFound or InvalidField."""
+    executions = ExecutionReader(view)
+    if executions.get(keys.pack_id(execution)) is None:
+        raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
+    family = families.of_execution(view, execution)
+    if spawn > (family.spawns if family else 0):
+        raise InvalidField("is not the number of one of this execution's spawns", field="spawn")
+    spawns = families.spawns(view, family.id, max(0, spawn - 1), spawn) if family else []
+    page, size_bytes = ChildPage([], None, Counts.of(spawns)), 0
+    wanted = [one for one in spawns if one.number >= start[0] and (one.failed or not failed_only)]
+    for examined, (one, position, job) in enumerate(_each_child(view, wanted, start)):
+        if len(page.children) == limit or size_bytes >= _PAGE_BYTES or examined == _MOST_EXAMINED:
+            return page._replace(next_start=(one.number, position))
+        # Once the parent no longer needs them, children may be removed before it.
+        if (job_row := job_table.get(view, keys.pack_id(job))) is None:
+            continue
+        execution_row = executions.get(job_row[rows.JOB_LAST_EXECUTION])
+        state = _state_of(job_row, execution_row)
+        if failed_only and state not in _FAILED:
+            continue
+        child = child_pb2.Child(key=one.key, position=position, job_id=job, state=state)
+        _describe(view, child, job_row, execution_row)
+        if with_results and state == job_pb2.JOB_STATE_SUCCEEDED:
+            stored = executions.result(job_row[rows.JOB_LAST_EXECUTION])
+            child.result, child.encoding = stored[1:], int.from_bytes(stored[:1])  # type: ignore[assignment]
+        page.children.append(child)
+        size_bytes += child.ByteSize()
+    return page
+
+
+def _each_child(view: View, spawns: list[Spawn], start: tuple[int, int]) -> Iterator[tuple[Spawn, int, int]]:
+    """Yields the spawn, the position and the job id of each child that has been created."""
+    for spawn in spawns:
+        first = start[1] if spawn.number == start[0] else 0
+        for found in families.ranges(view, spawn.family, spawn.number, first):
+            if found.spawn != spawn.number:
+                break
+            for at in range(max(0, first - found.position), found.size):
+                yield spawn, found.position + at, found.first + at
+
+
+def _state_of(job_row: bytes, execution_row: bytes | None) -> job_pb2.JobState:
+    """Returns the state as the parent counts it: a cancelled job ends with its execution, which may still succeed."""
+    if execution_row is not None:
+        return _STATE_OF_ENDED.get(execution_row[rows.EXECUTION_STATUS], job_pb2.JOB_STATE_ACTIVE)
+    return _STATE_OF_UNFIRED.get(job_row[rows.JOB_STATE], job_pb2.JOB_STATE_CANCELLED)
+
+
+def _describe(view: View, child: child_pb2.Child, job_row: bytes, execution_row: bytes | None) -> None:
+    child.handler = get_profile(view, job_row[rows.JOB_PROFILE]).handler
+    child.execution_id = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
+    if counts := counts_of(view, child.execution_id):
+        child.children.CopyFrom(job_pb2.ChildCounts(**counts._asdict()))
+    if child.state == job_pb2.JOB_STATE_CANCELLED:
+        skip = view.get(view.tables.skipped, keys.pack_id(child.job_id) + job_row[rows.JOB_SCHEDULED_FOR])
+        is_late = skip and rows.SkippedRow.unpack(skip).reason == execution_pb2.SKIP_REASON_START_DEADLINE
+        child.error = "missed its start deadline" if is_late else "cancelled"
+    elif execution_row and child.state == job_pb2.JOB_STATE_DEAD_LETTER:
+        child.error = rows.ExecutionRow.unpack(execution_row).error
+        child.error_class = next(
+            (one.error_class for one in shared_attempts.newest_first(view, child.execution_id)), ""
+        )

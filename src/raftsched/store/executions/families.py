@@ -1,0 +1,299 @@
+"""The table `families`: parents, their children, waits and signals. From level 4 on; see state/rules/children/.
+
+A family's id is that of its first execution, and stays the same over replays. The first byte of a key is its kind:
+
+    OWN, family u64 -> Family
+    OWN, family u64, SPAWN, spawn u32 -> Spawn
+    OWN, family u64, SPAWN_KEY, hash of the key -> spawn u32
+    OWN, family u64, UPLOAD, hash of the key -> Upload
+    OWN, family u64, RANGE, spawn u32, position of the last child u32 -> ChildRange
+    OWN, family u64, TIMED_OUT, Wait.identity -> empty
+    BY_EXECUTION, execution u64 -> family u64
+    BY_JOB, parent job u64, family u64 -> empty
+    BY_CHILD, last job of the range u64 -> ChildRange
+    WAIT, parent job u64, family u64 -> Wait
+    SIGNAL, job u64, family u64 (0: a one-off job's own), hash of the name -> encoding u8, value
+    PAGE, Upload.id u64, offset u32 -> time of arrival u64, internal.v1.Command with `create_jobs` and `trace`
+
+Three more kinds are queues of deferred work:
+
+    TO_SETTLE, family u64 -> empty: its wait may be over
+    TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
+    TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
+"""
+
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
+from typing import NamedTuple
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.store import keys
+from raftsched.store.environment import Reads
+from raftsched.store.writer import Writer
+
+OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
+SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT = b"s", b"k", b"u", b"r", b"t"
+# The queues sort last, so one seek shows whether there is any work.
+TO_SETTLE, TO_CREATE, TO_DISCARD = b"x", b"y", b"z"
+# The deadline of a wait without a timeout: the start of the year 9999.
+NEVER_MS = 253_370_764_800_000
+
+_FAMILY = struct.Struct(">QQQBII??")
+_SPAWN = struct.Struct(">QIIIIII?")
+_UPLOAD = struct.Struct(">QQII")
+_RANGE = struct.Struct(">QIIQI")
+_WAIT = struct.Struct(">QQQII?I?H")
+
+
+class Family(NamedTuple):
+    id: int
+    job: int
+    # The parent: the first execution, or its latest replay.
+    execution: int
+    # The number of the parent's ancestors.
+    depth: int
+    # The numbers of sealed spawns, and of the children in them.
+    spawns: int = 0
+    children: int = 0
+    # The parent was cancelled, and spawns no more.
+    cancelled: bool = False
+    # The parent's replay is still replaying children, so the counts must not end a wait.
+    replaying: bool = False
+
+
+class Spawn(NamedTuple):
+    """A sealed list of children. Invariants: `succeeded + failed <= created <= total`, and `shown <= failed`."""
+
+    family: int
+    number: int
+    total: int
+    created: int = 0
+    succeeded: int = 0
+    failed: int = 0
+    # The failures that a wait has reported to the handler.
+    shown: int = 0
+    # The parent has cancelled these children, so their failures do not count against it.
+    cancelled: bool = False
+    key: str = ""
+
+    @property
+    def unfinished(self) -> int:
+        return self.total - self.succeeded - self.failed
+
+
+class Counts(NamedTuple):
+    """The fields of raftsched.v1.ChildCounts."""
+
+    total: int = 0
+    unfinished: int = 0
+    succeeded: int = 0
+    failed: int = 0
+
+    @classmethod
+    def of(cls, some: Iterable[Spawn]) -> "Counts":
+        each = [(one.total, one.unfinished, one.succeeded, one.failed) for one in some]
+        return cls(*map(sum, zip(*each, strict=True)))
+
+
+class Upload(NamedTuple):
+    """An incomplete list of children. Its `id` is unique in the cluster, and its `number` under the lease's `token`."""
+
+    id: int
+    token: int
+    number: int
+    size: int = 0
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "Upload":
+        return cls(*_UPLOAD.unpack(value))
+
+    def pack(self) -> bytes:
+        return _UPLOAD.pack(*self)
+
+
+class ChildRange(NamedTuple):
+    """The children from one page, which have consecutive job ids. `position` is that of the first in its spawn."""
+
+    family: int
+    spawn: int
+    position: int
+    first: int
+    size: int
+
+    @property
+    def jobs(self) -> range:
+        return range(self.first, self.first + self.size)
+
+
+class Wait(NamedTuple):
+    """A parent's current wait. raftsched.v1.CheckWaitRequest explains the fields that it shares."""
+
+    # The latest lease that was told to suspend, or whose handler returned.
+    token: int
+    began_ms: int
+    deadline_ms: int = NEVER_MS
+    after_spawn: int = 0
+    through_spawn: int = 0
+    fail_fast: bool = False
+    repeat: int = 0
+    # The handler has returned `result`, which is in its stored form.
+    returned: bool = False
+    signal: str = ""
+    result: bytes = b""
+
+    @property
+    def identity(self) -> bytes:
+        """Equal for the same wait in different runs of the handler."""
+        return keys.digest_key((self._replace(token=0, began_ms=0, deadline_ms=0).pack(),))
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "Wait":
+        *head, size = _WAIT.unpack_from(value)
+        end = _WAIT.size + size
+        return cls._make((*head, value[_WAIT.size : end].decode(), value[end:]))
+
+    def pack(self) -> bytes:
+        signal = self.signal.encode()
+        return _WAIT.pack(*self[:-2], len(signal)) + signal + self.result
+
+
+def own_key(family: int, kind: bytes = b"", *numbers: int) -> bytes:
+    return OWN + keys.pack_id(family) + kind + b"".join(map(keys.pack_small_id, numbers))
+
+
+def key_of(kind: bytes, *ids: int) -> bytes:
+    return kind + b"".join(map(keys.pack_id, ids))
+
+
+def hashed(text: str) -> bytes:
+    return keys.digest_key((text.encode(),))
+
+
+def scan(reader: Reads, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+    """Returns the rows with this prefix, from the key `start` on."""
+    cursor = reader.cursor(reader.tables.families)
+    found = cursor.iternext() if cursor.set_range(start or prefix) else ()
+    return takewhile(lambda row: row[0].startswith(prefix), found)
+
+
+def find(reader: Reads, family: int) -> Family | None:
+    value = reader.get(reader.tables.families, own_key(family))
+    return Family(*_FAMILY.unpack(value)) if value else None
+
+
+def get(reader: Reads, family: int) -> Family:
+    if (found := find(reader, family)) is None:
+        raise ImpossibleState(f"family {family} is missing")
+    return found
+
+
+def put(writer: Writer, family: Family) -> None:
+    writer.put(writer.tables.families, own_key(family.id), _FAMILY.pack(*family))
+
+
+def of_execution(reader: Reads, execution: int) -> Family | None:
+    value = reader.get(reader.tables.families, key_of(BY_EXECUTION, execution))
+    return get(reader, keys.unpack_id(value)) if value else None
+
+
+def of_job(reader: Reads, job: int) -> Iterator[Family]:
+    """Returns the families of a parent job's executions, oldest first."""
+    return (get(reader, keys.unpack_id(key[-keys.ID_BYTES :])) for key, _ in scan(reader, key_of(BY_JOB, job)))
+
+
+def spawns(reader: Reads, family: int, after: int = 0, through: int = 0) -> list[Spawn]:
+    """Returns the spawns with `after < number <= through`, or all of them if both are 0."""
+    found = (_spawn(value) for _, value in scan(reader, own_key(family, SPAWN), own_key(family, SPAWN, after + 1)))
+    return list(takewhile(lambda one: not through or one.number <= through, found))
+
+
+def get_spawn(reader: Reads, family: int, number: int) -> Spawn:
+    if (value := reader.get(reader.tables.families, own_key(family, SPAWN, number))) is None:
+        raise ImpossibleState(f"spawn {number} of family {family} is missing")
+    return _spawn(value)
+
+
+def spawn_of_key(reader: Reads, family: int, key: str) -> Spawn | None:
+    value = reader.get(reader.tables.families, own_key(family, SPAWN_KEY) + hashed(key))
+    return get_spawn(reader, family, keys.unpack_small_id(value)) if value else None
+
+
+def _spawn(value: bytes) -> Spawn:
+    return Spawn._make((*_SPAWN.unpack_from(value), value[_SPAWN.size :].decode()))
+
+
+def put_spawn(writer: Writer, spawn: Spawn) -> None:
+    value = _SPAWN.pack(*spawn[:-1]) + spawn.key.encode()
+    writer.put(writer.tables.families, own_key(spawn.family, SPAWN, spawn.number), value)
+
+
+def add_counts(writer: Writer, children: ChildRange, *, succeeded: int = 0, failed: int = 0) -> None:
+    """Counts children of this range as ended. A negative `failed` makes them unfinished again, for a replay."""
+    old = get_spawn(writer, children.family, children.spawn)
+    shown = max(0, old.shown + min(0, failed))
+    spawn = old._replace(succeeded=old.succeeded + succeeded, failed=old.failed + failed, shown=shown)
+    if spawn.failed < 0 or spawn.unfinished < 0:
+        raise ImpossibleState(f"a child of family {spawn.family} was counted twice")
+    put_spawn(writer, spawn)
+    if not spawn.unfinished or (spawn.failed and not old.failed):
+        settle_later(writer, spawn.family)
+
+
+def settle_later(writer: Writer, family: int) -> None:
+    """Has the family's wait evaluated again, normally at the end of this log entry."""
+    writer.put(writer.tables.families, key_of(TO_SETTLE, family), b"")
+
+
+def has_work(reader: Reads) -> bool:
+    return reader.cursor(reader.tables.families).set_range(TO_SETTLE)
+
+
+def put_range(writer: Writer, children: ChildRange) -> None:
+    in_order = own_key(children.family, RANGE, children.spawn, children.position + children.size - 1)
+    for key in (in_order, key_of(BY_CHILD, children.jobs[-1])):
+        writer.put(writer.tables.families, key, _RANGE.pack(*children))
+
+
+def ranges(reader: Reads, family: int, spawn: int = 0, position: int = 0) -> Iterator[ChildRange]:
+    """Returns the family's ranges in the order of spawning, from the one that has this child on."""
+    found = scan(reader, own_key(family, RANGE), own_key(family, RANGE, spawn, position))
+    return (ChildRange(*_RANGE.unpack(value)) for _, value in found)
+
+
+def ranges_among(reader: Reads, jobs: Sequence[int]) -> Iterator[tuple[ChildRange, int]]:
+    """Yields each range that has some of these ascending jobs, with their number. Each range takes one seek."""
+    cursor, at = reader.cursor(reader.tables.families), 0
+    while at < len(jobs) and cursor.set_range(BY_CHILD + keys.pack_id(jobs[at])) and cursor.key().startswith(BY_CHILD):
+        found = ChildRange(*_RANGE.unpack(cursor.value()))
+        start, at = bisect_left(jobs, found.first, at), bisect_right(jobs, found.jobs[-1], at)
+        if start < at:
+            yield found, at - start
+
+
+def range_of(reader: Reads, job: int) -> ChildRange | None:
+    """Returns the range that has this job; None if the job is no child."""
+    return next((found for found, _ in ranges_among(reader, [job])), None)
+
+
+def wait_key(family: Family) -> bytes:
+    return key_of(WAIT, family.job, family.id)
+
+
+def wait_of(reader: Reads, family: Family) -> Wait | None:
+    value = reader.get(reader.tables.families, wait_key(family))
+    return Wait.unpack(value) if value else None
+
+
+def wait_under(reader: Reads, execution: int, token: int) -> Wait | None:
+    """Returns the wait that was recorded under this lease. A SNOOZED execution that has one is suspended in it."""
+    family = of_execution(reader, execution)
+    wait = wait_of(reader, family) if family else None
+    return wait if wait and wait.token == token else None
+
+
+def signal_of(reader: Reads, job: int, family: int, name: str) -> bytes | None:
+    """Returns the stored signal of this name that was sent to the family, or else to its job."""
+    table, tail = reader.tables.families, hashed(name)
+    return reader.get(table, key_of(SIGNAL, job, family) + tail) or reader.get(table, key_of(SIGNAL, job, 0) + tail)
