@@ -37,6 +37,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
+from raftsched.client.children import Children, FailedChildren
 from raftsched.client.cluster_values import (
     Alarm,
     AlarmKind,
@@ -67,6 +68,7 @@ from raftsched.client.errors import (
     CannotCallHere,
     ChannelInUse,
     ChannelNotFound,
+    ChildFailed,
     ClientClosed,
     DeadlineExceeded,
     DependencyCycle,
@@ -131,7 +133,7 @@ from raftsched.client.health import ClusterHealth, HealthProblem, HealthProblemK
 from raftsched.client.input_warnings import InputWarning
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
-from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
+from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended
 from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
@@ -245,6 +247,8 @@ __all__ = [
     "ChannelState",
     "Child",
     "ChildCounts",
+    "ChildFailed",
+    "Children",
     "Client",
     "ClientClosed",
     "ClockChange",
@@ -278,6 +282,7 @@ __all__ = [
     "ExecutionStopped",
     "ExplainReason",
     "Explanation",
+    "FailedChildren",
     "FailedStep",
     "FailureGroup",
     "Failures",
@@ -383,6 +388,7 @@ __all__ = [
     "SkippedOccurrence",
     "Snooze",
     "StopReason",
+    "Suspended",
     "SyncClient",
     "Task",
     "TaskCall",

@@ -2,22 +2,32 @@
 
 import json
 import threading
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
 from raftsched.client.async_client import Client
-from raftsched.client.dedup import Calls, Dedup
+from raftsched.client.children import Children
+from raftsched.client.dedup import BlockingCalls, Calls, Dedup
 from raftsched.client.draining import Draining
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.notes import Notes
+from raftsched.client.outcomes import Suspended
 from raftsched.client.progress import Progress, progress_report, progress_value
 from raftsched.client.tracing import trace_headers
-from raftsched.client.values import Upstream, UpstreamState
+from raftsched.client.values import JobSpec, Upstream, UpstreamState
 from raftsched.v1 import worker_pb2
+
+if TYPE_CHECKING:
+    from raftsched.client.family import Family
+    from raftsched.client.tasks.task import TaskCall
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _event_lock = threading.Lock()
@@ -59,6 +69,7 @@ class Context:
     # Why the worker has stopped this execution; None if it has not.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
+    _known_family: "Family | None" = None
     # Internal to the worker: the attempt's output and progress, created on first use.
     notes: Notes | None = None
     # Internal to the worker: the attempt's isolation scope and current scope in Sentry; see worker/sentry.py.
@@ -151,6 +162,106 @@ class Context:
             token=self.token,
             keep=keep,
         )
+
+    @overload
+    def spawn(self, jobs: "Iterable[TaskCall[R]]", key: str = "") -> Children[R]: ...
+    @overload
+    def spawn(self, jobs: "Iterable[TaskCall[Any] | JobSpec]", key: str = "") -> Children[Any]: ...
+    def spawn(self, jobs: "Iterable[TaskCall[Any] | JobSpec]", key: str = "") -> Children[Any]:
+        """Starts jobs as children of this execution, which then does not end before they have.
+
+            parts = context.spawn(consume.prepare(name) for name in names)
+            context.wait()
+            return sum(parts.results())
+
+        Either all the jobs are created or none. The first spawn for a `key` wins: when the handler runs again, it gets
+        the same children, and `jobs` is not read. Each spawn of a handler therefore needs its own key.
+
+        Raises InvalidField, for example for a job with a name, a recurring schedule or dependencies.
+        """
+        calls = BlockingCalls(self._calls)
+        return calls.wait(self._family().spawn(calls, jobs, key))
+
+    @overload
+    async def spawn_async(
+        self, jobs: "Iterable[TaskCall[R]] | AsyncIterable[TaskCall[R]]", key: str = ""
+    ) -> Children[R]: ...
+    @overload
+    async def spawn_async(
+        self, jobs: "Iterable[TaskCall[Any] | JobSpec] | AsyncIterable[TaskCall[Any] | JobSpec]", key: str = ""
+    ) -> Children[Any]: ...
+    async def spawn_async(self, jobs: Iterable[Any] | AsyncIterable[Any], key: str = "") -> Children[Any]:
+        """The awaitable form of `spawn`, which also takes an asynchronous iterable."""
+        return await self._family().spawn(self._calls, jobs, key)
+
+    def wait(
+        self, *, timeout: timedelta | float | None = None, fail_fast: bool = False, signal: str | None = None
+    ) -> Any:
+        """Waits until the children that were spawned so far have ended, with or without success, or for a signal.
+
+        **The code before a wait runs again.** A wait that is not over leaves the handler, by raising Suspended, and
+        frees its slot. Afterwards the handler starts from its beginning, and this call returns. See `step`.
+
+        Args:
+            timeout: Raises WaitTimeout this long after the wait began, as a timedelta or in seconds. The children keep
+                running. Default: none.
+            fail_fast: Returns as soon as one child has failed.
+            signal: Waits for the signal of this name instead of children, and returns its value; see `Client.signal`.
+        """
+        calls = BlockingCalls(self._calls)
+        return calls.wait(self._family().wait(calls, timeout, fail_fast, signal))
+
+    async def wait_async(
+        self,
+        *,
+        timeout: timedelta | float | None = None,  # noqa: ASYNC109
+        fail_fast: bool = False,
+        signal: str | None = None,
+    ) -> Any:
+        """The awaitable form of `wait`."""
+        return await self._family().wait(self._calls, timeout, fail_fast, signal)
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Calls the function, and remembers its result under `name`. Later runs of the handler only get that result.
+
+        The result is stored as JSON of up to 64 KiB, and has the type of the function's return annotation. As with
+        `dedup`, the function runs again if it raises, or if the worker dies before the result is stored. It must not
+        spawn or wait.
+        """
+        calls = BlockingCalls(self._calls)
+        return cast(R, calls.wait(self._family().step(calls, name, partial(function, *args, **kwargs))))
+
+    @overload
+    async def step_async(
+        self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R: ...
+    @overload
+    async def step_async(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    async def step_async(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """The awaitable form of `step`. The function may be async, and runs on the event loop in either case."""
+        return await self._family().step(self._calls, name, partial(function, *args, **kwargs))
+
+    def _family(self) -> "Family":
+        """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
+        # The import loads the code of tasks, which a plain client does not need.
+        from raftsched.client.family import Family
+
+        return self._known_family or vars(self).setdefault(
+            "_known_family",
+            Family(
+                self._calls,
+                self.open_notes(),
+                execution_id=self.execution_id,
+                token=self.token,
+                namespace=self.namespace,
+                idempotency_key=self.idempotency_key,
+            ),
+        )
+
+    @property
+    def suspension(self) -> Suspended | None:
+        """Internal to the worker: the outcome to report if a wait has suspended the execution, and otherwise None."""
+        return Suspended(self.notes.wait) if self.notes is not None and self.notes.wait else None
 
     def progress(self, value: Any, total: float | None = None, message: str = "") -> None:
         """Reports this execution's progress, for display and as a checkpoint for its next attempt.

@@ -5,16 +5,16 @@ The module also has the client through which handlers call the cluster.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar, cast
 
 from raftsched.client.async_client import Client
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result
-from raftsched.client.outcomes import Snooze
+from raftsched.client.outcomes import PermanentError, Snooze
 from raftsched.client.values import KeyClaim
 
 if TYPE_CHECKING:
@@ -96,6 +96,30 @@ class HandlerCalls:
             await self._client.close()
 
 
+class BlockingCalls:
+    """Runs the SDK's coroutines in a handler's own thread. `ask` blocks instead of suspending, so they need no loop."""
+
+    def __init__(self, calls: Calls) -> None:
+        self._calls = calls
+
+    async def ask(self, call: ClientCall[T]) -> T:
+        if asyncio._get_running_loop() is not None:
+            raise PermanentError("this call would block the event loop: use the method that ends in _async")
+        return self._calls.wait(self._calls.ask(call))
+
+    def wait(self, call: Awaitable[T]) -> T:
+        try:
+            next(call.__await__())
+        except StopIteration as returned:
+            return cast(T, returned.value)
+        raise RuntimeError("a blocking call must not suspend")
+
+    def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+        with contextlib.suppress(StopAsyncIteration):
+            while True:
+                yield self.wait(anext(items))
+
+
 class Dedup:
     """A deduplication key that is claimed for the duration of a `with` or `async with` block. See `Context.dedup`."""
 
@@ -108,6 +132,7 @@ class Dedup:
         execution_id: int,
         token: int,
         keep: timedelta | float | None,
+        keep_while_unfinished: bool = False,
     ) -> None:
         self.key = key
         # True if an earlier attempt has completed the key. The work is then already done, and `result` holds its
@@ -120,6 +145,7 @@ class Dedup:
         self._execution_id = execution_id
         self._token = token
         self._keep = keep
+        self._keep_while_unfinished = keep_while_unfinished
 
     async def __aenter__(self) -> Self:
         return self._entered(await self._claim())
@@ -161,6 +187,7 @@ class Dedup:
             execution_id=self._execution_id,
             token=self._token,
             keep=self._keep,
+            keep_while_unfinished=self._keep_while_unfinished,
         )
         return await self._calls.ask(claim)
 

@@ -41,6 +41,8 @@ class RaftschedError(Exception):
     default_reason: str = ""
     # Whether repeating the request may succeed. The client has already retried it until its timeout.
     retryable: bool = False
+    # Whether the error fails an execution without a retry if its handler does not catch it.
+    permanent: bool = False
 
     def __init__(
         self,
@@ -226,6 +228,13 @@ class JobFailed(NoResult):
     """The job ended without a result; `metadata["state"]` holds its final state."""
 
     default_reason = "JOB_FAILED"
+
+
+class ChildFailed(JobFailed):
+    """A child has ended without success; `metadata["job_id"]` names it."""
+
+    default_reason = "CHILD_FAILED"
+    permanent = True
 
 
 class WaitTimeout(NoResult, TimeoutError):
@@ -448,6 +457,18 @@ _BY_CODE: dict[int, type[RaftschedError]] = {
     code_pb2.DEADLINE_EXCEEDED: DeadlineExceeded,
     code_pb2.INVALID_ARGUMENT: InvalidField,
 }
+
+
+def permanent(error: RaftschedError) -> RaftschedError:
+    """Sets `permanent`, for an error that every retry of the execution would meet again. Returns the error."""
+    error.permanent = True
+    return error
+
+
+def is_refusal(error: RaftschedError) -> bool:
+    """Whether the cluster has refused the request itself, so that another attempt of a handler would fare no better."""
+    is_final = error.status_code in (code_pb2.INVALID_ARGUMENT, code_pb2.FAILED_PRECONDITION)
+    return is_final and not isinstance(error, LeaseOver | NodeTooOld | Unavailable | DisksNearlyFull)
 
 
 def from_rpc(failure: "grpc.aio.AioRpcError") -> RaftschedError:

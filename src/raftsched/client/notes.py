@@ -1,8 +1,9 @@
-"""Buffers an attempt's *notes*, that is, its captured output and its progress, until the worker sends them."""
+"""Buffers an attempt's *notes*, that is, its captured output, its progress and its wait, until the worker sends them."""
 
 import math
 
 from raftsched import masking
+from raftsched.client.outcomes import Suspended
 from raftsched.v1 import worker_pb2
 
 # See Note in worker.proto.
@@ -12,7 +13,7 @@ _TRUNCATION_NOTICE = "[earlier output truncated]\n"
 
 
 class Notes:
-    """The output and progress of one attempt.
+    """The output, progress and wait of one attempt.
 
     Any thread may call `write` and `set_progress`, and the event loop calls the `take_` methods. There is no lock: a
     signal handler that prints could interrupt a thread that holds it, and would deadlock.
@@ -31,6 +32,9 @@ class Notes:
     _sequence = 0
     # The end of the output, and its value when it was last taken for sending.
     _tail = _taken_tail = ""
+    # What the execution waits for, once a wait has suspended it; never cleared. The worker then reports the wait,
+    # however the handler ends. It is kept here because the worker's hot path checks for notes anyway.
+    wait = ""
 
     def write(self, text: str) -> None:
         # Keep more than fits, so that `_truncated` notices that the beginning was cut, and recognizes a secret that
@@ -40,6 +44,13 @@ class Notes:
 
     def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
         self.progress = progress
+
+    def set_wait(self, wait: str) -> None:
+        self.wait = wait
+
+    def raise_if_suspended(self) -> None:
+        if self.wait:
+            raise Suspended(self.wait)
 
     def take_interim(self, now_s: float) -> worker_pb2.Note | None:
         """Returns a note with a running handler's progress.

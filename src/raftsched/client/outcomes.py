@@ -38,6 +38,14 @@ class Snooze(Exception):
         return _reduced(self)
 
 
+class Suspended(BaseException):
+    """`Context.wait` raises this to leave the handler until the wait is over.
+
+    It is not an Exception, so `except Exception` lets it pass. If a handler catches it anyway, the execution still
+    waits, and whatever the handler then returns or raises is ignored.
+    """
+
+
 def _reduced(error: Exception) -> tuple[Any, ...]:
     """Pickles the exception without calling `__init__`, which would get the message as `delay`.
 

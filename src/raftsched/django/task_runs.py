@@ -93,7 +93,7 @@ def _run(context: Context, payload: bytes) -> bytes:
 
 def _outcome_counts(context: Context) -> bool:
     """Whether the worker reports what the task returns or raises. After a stop, it does so only for a cancel."""
-    return context.stop_reason in (None, StopReason.CANCELLED)
+    return context.stop_reason in (None, StopReason.CANCELLED) and context.suspension is None
 
 
 def _started(context: Context, payload: bytes) -> TaskResult[..., Any]:

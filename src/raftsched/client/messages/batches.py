@@ -1,4 +1,4 @@
-"""Builds the BatchCreateJobs requests of `create_many`.
+"""Builds the BatchCreateJobs requests of `create_many`, and the pages of a spawn.
 
 This is the fast path beside `convert.job_message`, and must produce the same messages. It converts each distinct
 schedule and each distinct set of settings only once.
@@ -38,7 +38,8 @@ class Batcher:
     same request_id after an upgrade would send different batches, and fail with an idempotency conflict.
     """
 
-    def __init__(self, namespace: str) -> None:
+    def __init__(self, namespace: str, *, max_jobs: int = 0, max_bytes: int = 0) -> None:
+        self._max_jobs, self._max_bytes = max_jobs or BATCH_JOBS, max_bytes or BATCH_BYTES
         self.batch = job_pb2.BatchCreateJobsRequest()
         self._jobs = self.batch.jobs
         self._size_bytes = 0
@@ -56,7 +57,9 @@ class Batcher:
             raise
         self._specs += 1
         job_bytes = job.ByteSize() + _FRAME_BYTES
-        if not self._size_bytes or (len(self._jobs) <= BATCH_JOBS and self._size_bytes + job_bytes <= BATCH_BYTES):
+        if not self._size_bytes or (
+            len(self._jobs) <= self._max_jobs and self._size_bytes + job_bytes <= self._max_bytes
+        ):
             self._size_bytes += job_bytes
             return None
         full, self.batch = self.batch, job_pb2.BatchCreateJobsRequest(jobs=[job])

@@ -12,13 +12,15 @@ from types import CodeType, TracebackType
 from typing import NamedTuple
 
 from raftsched import masking
-from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, checked_delay
+from raftsched.client.errors import RaftschedError
+from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended, checked_delay
 
 MAX_ERROR_BYTES = 4096
 # Limits on class names; see Failure in worker.proto.
 MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
+WAITING_CLASS = "raftsched.Waiting"
 _MAX_FRAMES = 10
 # When a traceback is shortened, this many innermost frames are preferred, and this many innermost frames of the
 # application's own code; see `_by_relevance`.
@@ -75,7 +77,7 @@ class ReportedFailure(PlainFailure):
         super().__init__(report.error, permanent=report.permanent)
 
 
-_OWN_CLASSES = (PlainFailure, Snooze, RetryAfter, PermanentError)
+_OWN_CLASSES = (PlainFailure, Snooze, RetryAfter, PermanentError, Suspended, RaftschedError)
 
 
 def as_raised(error: BaseException) -> BaseException:
@@ -104,7 +106,12 @@ def _report_of(error: BaseException) -> Report:
         return error.report._replace(error=truncate(error.report.error))
     if isinstance(error, Snooze):
         return Report(truncate(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
+    if isinstance(error, Suspended):
+        return Report(truncate(str(error)), classes=(WAITING_CLASS,), retry_after_ms=1, snooze=True)
     text = describe(error)
+    if isinstance(error, RaftschedError) and error.permanent:
+        # The first class is the one that the cluster and the other SDKs use, such as "raftsched.ChildFailed".
+        return Report(text, True, (f"raftsched.{type(error).__name__}", *class_names(error))[:MAX_CLASSES])
     if isinstance(error, RetryAfter):
         # If RetryAfter was raised from another exception, report that exception's class, because it is the real
         # failure.

@@ -41,13 +41,15 @@ class TaskPayload(bytes):
     rules = RepeatRules()
 
 
-class ArgumentComparer(Protocol):
+class KnownTask(Protocol):
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool: ...
 
+    def decode_result(self, result: bytes) -> Any: ...
 
-# The tasks of this process by handler name, for comparisons that need the task's types. Of two tasks with one name, the
-# entry is the task that was defined or called last.
-comparers: weakref.WeakValueDictionary[str, ArgumentComparer] = weakref.WeakValueDictionary()
+
+# The tasks of this process by handler name, whose types compare arguments and decode the results of children. Of two
+# tasks with one name, the entry is the task that was defined or called last.
+known_tasks: weakref.WeakValueDictionary[str, KnownTask] = weakref.WeakValueDictionary()
 
 
 def rules_of(payload: object) -> RepeatRules | None:
@@ -95,10 +97,10 @@ def has_equal_arguments(job: job_pb2.Job, rules: RepeatRules, stored: job_pb2.Jo
         ours, theirs = (with_sorted_sets(json.loads(one.payload), set(rules.set_paths)) for one in (job, stored))
     except ValueError:
         return False
-    if (comparer := comparers.get(job.handler)) is None:
+    if (task := known_tasks.get(job.handler)) is None:
         return bool(ours == theirs)
     payload, other = (json.dumps(tree).encode() for tree in (ours, theirs))
-    return payload == other or comparer.have_equal_arguments(payload, other)
+    return payload == other or task.have_equal_arguments(payload, other)
 
 
 def with_sorted_sets(tree: Any, set_paths: Collection[Path], path: Path = ()) -> Any:

@@ -5,9 +5,11 @@ import importlib
 import inspect
 import os
 import sys
+import typing
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.transport.lazy import LazyAttribute
 
@@ -42,6 +44,9 @@ class Body:
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         return self.codec.have_equal_arguments(payload, other)
 
+    def decode_result(self, result: bytes) -> Any:
+        return self.codec.decode_result(result)
+
     def run(self, _context: object, payload: bytes) -> bytes | None:
         codec = self.codec
         return codec.encode_result(self._call(**codec.decode_arguments(payload)))
@@ -62,6 +67,34 @@ class Body:
         bound.arguments.update(arguments)
         bound.apply_defaults()
         return self.function(*bound.args, **bound.kwargs)
+
+
+def result_codec(function: Callable[..., Any]) -> "Codec":
+    """Returns a codec for the function's return annotation, whatever its parameters are. Raises InvalidField."""
+    function = inspect.unwrap(function)
+    name = getattr(function, "__qualname__", type(function).__name__)
+    annotation = getattr(function, "__annotations__", {}).get("return", Any)
+    try:
+        hints = typing.get_type_hints(_returning(annotation), getattr(function, "__globals__", {}), include_extras=True)
+    except NameError as error:
+        raise InvalidField(f"the return type of {name} is needed at run time: {error}", field="function") from None
+    try:
+        hash(hints["return"])
+    except TypeError:
+        return _result_codec.__wrapped__(hints["return"], name)
+    return _result_codec(hints["return"], name)
+
+
+@functools.lru_cache(maxsize=256)
+def _result_codec(annotation: Any, name: str) -> "Codec":
+    return Body(_returning(annotation), name).codec
+
+
+def _returning(annotation: Any) -> Callable[[], None]:
+    def function() -> None: ...
+
+    function.__annotations__ = {"return": annotation}
+    return function
 
 
 def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> bool:

@@ -21,7 +21,6 @@ from pydantic import (
 )
 from pydantic_core import PydanticSerializationError, SchemaError, core_schema
 
-from raftsched.client.context import Context
 from raftsched.client.errors import FieldViolation, InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import (
@@ -44,6 +43,8 @@ MAX_PAYLOAD_BYTES = 256 * 1024
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
 _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}
+# The class is named, and not imported, because its steps use this module.
+_CONTEXT = "raftsched.client.context.Context"
 _UNKNOWN = "there is no such parameter or field"
 
 
@@ -69,7 +70,7 @@ class Codec:
         # Whether a parameter's type contains a class with fields, which Pydantic lets drop unknown keys.
         self._has_fields = False
         for field, (annotation, is_required) in fields.items():
-            if annotation is Context:
+            if isinstance(annotation, type) and f"{annotation.__module__}.{annotation.__name__}" == _CONTEXT:
                 raise InvalidField(f"{name} cannot be sent a Context; call current_context() in it", field=field)
             layout = Layout(self._adapter(annotation, field).core_schema)
             if is_required and layout.has_default:

@@ -11,7 +11,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import InvalidField, JobNotFound
 from raftsched.client.messages import convert
-from raftsched.client.messages.task_payloads import comparers
+from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import SendSettings, SharedSettings, TaskSettings, require_known
@@ -40,7 +40,7 @@ class Task(Generic[P, R_co]):
         self._sender: Sender | None = None
         # The spec of the task's recurring job, which has the task's name; None without `cron` or `every`.
         self.schedule = _schedule(body, settings)
-        comparers[self.name] = body
+        known_tasks[self.name] = body
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -60,11 +60,11 @@ class Task(Generic[P, R_co]):
         return (await asend_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender))[0]
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "TaskCall[R_co]":
-        """Checks and encodes a call for `Worker.send_many` or a workflow, and sends nothing. Raises InvalidField."""
+        """Checks and encodes a call for `send_many`, `spawn` or a workflow, and sends nothing. Raises InvalidField."""
         payload = self._body.codec.encode_arguments(args, kwargs)
         if self._own_settings:
             payload.rules = payload.rules._replace(own_settings=self._own_settings)
-        comparers[self.name] = self._body
+        known_tasks[self.name] = self._body
         namespace = self._origin.namespace
         settings = self._settings
         if "depends_on" in settings:

@@ -6,7 +6,7 @@ from functools import partial
 from types import FrameType
 
 from raftsched.client.context import Context, StopReason
-from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, Report, report_of
+from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, WAITING_CLASS, Report, report_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import LeasedBlock
 from raftsched.client.worker.logs import FailureLog
@@ -31,7 +31,8 @@ def shutdown_report(error: BaseException | None) -> Report:
 
 def while_draining(report: Report) -> Report:
     """Marks a snooze without a delay as an orderly release, after which the attempt may continue past `max_elapsed`."""
-    return report._replace(classes=(_SHUTDOWN_CLASS,)) if report.snooze and report.retry_after_ms == 1 else report
+    is_release = report.snooze and report.retry_after_ms == 1 and WAITING_CLASS not in report.classes
+    return report._replace(classes=(_SHUTDOWN_CLASS,)) if is_release else report
 
 
 class FailureReporter:
@@ -49,7 +50,8 @@ class FailureReporter:
         """
         counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
-        _notify_sentry(block, context, error, is_last=is_last)
+        if WAITING_CLASS not in report.classes:
+            _notify_sentry(block, context, error, is_last=is_last)
         self._log.add(context, error, report, is_last=is_last)
 
     def add_timeout(self, block: LeasedBlock, context: Context, stack_frames: Iterable[tuple[FrameType, int]]) -> None:

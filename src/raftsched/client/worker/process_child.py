@@ -24,6 +24,7 @@ from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.messages.results import encode_result
 from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
+from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
 from raftsched.client.worker.output import copy_prints, keeping_output
@@ -62,13 +63,13 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """Printed text or a progress report, from the attempt `author`.
+    """Printed text, a progress report or a suspension, from the attempt `author`.
 
     Each is sent immediately and buffered by the worker, because this process may be killed at any time.
     """
 
     author: Author | None
-    content: str | worker_pb2.ProgressReport
+    content: str | worker_pb2.ProgressReport | Suspended
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +187,10 @@ class _PipedNotes(Notes):
 
     def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
         self._pipe.send(Noted(self._author, progress))
+
+    def set_wait(self, wait: str) -> None:
+        super().set_wait(wait)
+        self._pipe.send(Noted(self._author, Suspended(wait)))
 
 
 def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool) -> None:

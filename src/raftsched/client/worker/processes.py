@@ -20,6 +20,7 @@ from typing import Any
 from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
@@ -262,7 +263,7 @@ def _kill_group(process: BaseProcess) -> None:
 
 
 def _handle_message(message: Logged | Noted, context: Context) -> None:
-    """Handles a record, output or progress from the child.
+    """Handles a record, output, progress or a suspension from the child.
 
     Every record is logged, but only messages of the current attempt become its output or progress.
     """
@@ -270,9 +271,13 @@ def _handle_message(message: Logged | Noted, context: Context) -> None:
     if isinstance(message, Logged):
         with contextlib.nullcontext() if is_own else keeping_output(False):
             message.write()
-    elif is_own and isinstance(message.content, str):
+    elif not is_own:
+        return
+    elif isinstance(message.content, str):
         keep_output(message.content)
-    elif is_own and not isinstance(message.content, str):
+    elif isinstance(message.content, Suspended):
+        context.open_notes().set_wait(str(message.content))
+    else:
         context.open_notes().set_progress(message.content)
 
 

@@ -447,7 +447,11 @@ class RunnerPool:
                         sentry.attempt_scopes(context) if self._has_sentry else nullcontext(),
                         nullcontext() if tracing.spans is None else tracing.spans.attempt(block.single(index)),
                     ):
-                        returned: object = encode_result(await self._call(handler, context))
+                        try:
+                            returned: object = encode_result(await self._call(handler, context))
+                        finally:
+                            if context.notes is not None:
+                                context.notes.raise_if_suspended()
                 elif mode is ASYNC:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is INLINE:
@@ -470,10 +474,13 @@ class RunnerPool:
             ended_ms = time_ns() // 1_000_000
             self.finished += 1
             if context.stop_reason is None or context.stop_reason is StopReason.CANCELLED:
-                if error is None:
-                    if (notes := context.notes) is not None:
+                if (notes := context.notes) is not None:
+                    if notes.wait:
+                        error = error if isinstance(error, GeneratorExit) else context.suspension
+                    elif error is None:
                         with_output = notes.keeps_output_on_success or block.handler(index).keep_success_output
                         block.send_note(index, notes.take_final(with_output=with_output))
+                if error is None:
                     block.ack_buffer.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
                     self._failed(runner, context, error, ended_ms)
@@ -576,8 +583,8 @@ class RunnerPool:
         """Snoozes an execution that was stopped for SHUTDOWN, which counts as neither a failure nor a lost lease."""
         self._unreleased.remove(runner)
         _send_notes(runner, context, precedes_failure=True)
-        block = runner.block
-        block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), shutdown_report(error))
+        block, report = runner.block, shutdown_report(context.suspension or error)
+        block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), report)
 
     def _time_out(self, runner: Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index

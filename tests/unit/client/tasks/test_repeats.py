@@ -22,7 +22,7 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.messages import batches
-from raftsched.client.messages.task_payloads import comparers
+from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.stored_jobs import create_each
 from raftsched.client.tasks.settings import SharedSettings
 from raftsched.client.transport.repeats import TASK_SETTINGS
@@ -132,7 +132,7 @@ def test_a_relay_without_the_task_recognizes_a_repeat(cluster: LocalCluster) -> 
         for items in ([1, 2], [2, 1])
     ]
     gc.collect()
-    assert "charge" not in comparers
+    assert "charge" not in known_tasks
     same, other = create_each(cluster.client, [(row["request_id"], row["job"]) for row in rows])
     assert (same, type(other), len(cluster.jobs())) == (None, IdempotencyConflict, 1)
 
