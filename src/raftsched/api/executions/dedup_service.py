@@ -16,7 +16,7 @@ from raftsched.api.jobs.messages import timestamp
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 
@@ -28,7 +28,8 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         self._gate = gate
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
-        result = await self._gate.submit(command_pb2.Command(claim_key=_claim_command(request)), context)
+        claim = _claim_command(request, self._gate.core.machine.level)
+        result = await self._gate.submit(command_pb2.Command(claim_key=claim), context)
         return self._outcome(result).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
@@ -53,8 +54,8 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
                 invalid[position] = Rejected(error)
         for position, claim in enumerate(request.claims, len(request.completions)):
             try:
-                _claim_command(claim, claims.add)
-            except InvalidField as error:
+                _claim_command(claim, self._gate.core.machine.level, claims.add)
+            except (InvalidField, NodeTooOld) as error:
                 invalid[position] = Rejected(error)
         results = list(await self._change(command, context)) if len(invalid) < count else []
         for position, rejected in invalid.items():
@@ -98,7 +99,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
 
 def _claim_command(
-    request: dedup_pb2.ClaimRequest, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
+    request: dedup_pb2.ClaimRequest, level: int, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
 ) -> command_pb2.ClaimKey:
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
@@ -110,7 +111,11 @@ def _claim_command(
         keep_ms = validate.duration_ms(
             request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
         )
-    return make(namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms)
+    if is_kept := request.keep_while_unfinished:
+        levels.require(levels.LEVEL_4, level, field="keep_while_unfinished")
+    return make(
+        namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms, keep_while_unfinished=is_kept
+    )
 
 
 def _complete_command(

@@ -856,18 +856,20 @@ class ChangeKeys(_message.Message):
     def __init__(self, completions: _Optional[_Iterable[_Union[CompleteKey, _Mapping]]] = ..., claims: _Optional[_Iterable[_Union[ClaimKey, _Mapping]]] = ...) -> None: ...
 
 class ClaimKey(_message.Message):
-    __slots__ = ("namespace", "key", "execution", "token", "keep_ms")
+    __slots__ = ("namespace", "key", "execution", "token", "keep_ms", "keep_while_unfinished")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     KEEP_MS_FIELD_NUMBER: _ClassVar[int]
+    KEEP_WHILE_UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     key: str
     execution: int
     token: int
     keep_ms: int
-    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ...) -> None: ...
+    keep_while_unfinished: bool
+    def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., execution: _Optional[int] = ..., token: _Optional[int] = ..., keep_ms: _Optional[int] = ..., keep_while_unfinished: bool = ...) -> None: ...
 
 class CompleteKey(_message.Message):
     __slots__ = ("namespace", "key", "token", "result")

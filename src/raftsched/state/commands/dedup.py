@@ -3,25 +3,29 @@
 A handler claims a key, does its work, and completes the key with a result. A claim belongs to one lease of one
 execution, so an attempt that has lost its lease cannot claim anything. If the lease ends before the key is completed,
 the next attempt that asks gets the key. A key expires after the `keep_ms` that its claim asked for, but an uncompleted
-claim does not expire while its lease is valid.
+claim does not expire while its lease is valid. With `keep_while_unfinished`, a completed key does not expire while its
+execution may still run, also as a replay.
 """
 
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
-from raftsched.store import arrays, keys
+from raftsched.state.rules.dependencies.result_readers import has_open_replay, is_finished
+from raftsched.store import arrays, keys, rows
 from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.dedup_rows import DedupRow
 
 _LEASED_STATES = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()
+# The least time by which a key is extended for `keep_while_unfinished`, so that a long wait causes little work.
+_EXTENSION_MS = limits.DAY_MS
 
 
 class _Changes:
@@ -58,8 +62,11 @@ class _Changes:
             and (found.completed or _belongs_to_other_lease(context, found, command))
         ):
             return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
-        expiry_ms = context.now_ms + keep_ms
-        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, False)
+        expiry_ms, occurrence = context.now_ms + keep_ms, b""
+        if command.keep_while_unfinished and context.level >= levels.LEVEL_4:
+            (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
+            occurrence = execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
+        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, False, b"", occurrence)
         return _granted(token, expiry_ms)
 
     def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
@@ -71,7 +78,9 @@ class _Changes:
             raise KeyNotOwned(key=command.key)
         if not found.completed:
             expiry_ms = self._context.now_ms + found.keep_ms
-            self.changed[row_key] = DedupRow(expiry_ms, found.keep_ms, found.execution, found.token, True, result)
+            self.changed[row_key] = DedupRow(
+                expiry_ms, found.keep_ms, found.execution, found.token, True, result, found.occurrence
+            )
         return _DONE
 
     def write_singly(self) -> None:
@@ -132,13 +141,14 @@ def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) 
 
 
 def forget_expired(context: ApplyContext, limit: int) -> int:
-    """Removes up to `limit` expired keys, and returns their number. Extends a claim whose lease is still valid."""
+    """Removes up to `limit` expired keys, and returns their number. Extends those that are still in force."""
     table, gone = context.tables.dedup, []
     for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
         key = expiry[keys.ID_BYTES :]
         claim = dedup_rows.read(context.writer, [key]).get(key)
-        if claim is not None and _is_in_progress(context, claim):
-            dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + claim.keep_ms))
+        if claim is not None and _is_in_use(context, claim):
+            keep_ms = max(claim.keep_ms, _EXTENSION_MS) if claim.completed else claim.keep_ms
+            dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + keep_ms))
         else:
             gone.append(expiry)
     timed_keys.remove(context, table, gone)
@@ -151,8 +161,7 @@ def next_expiry_ms(context: ApplyContext) -> int | None:
 
 
 def _is_in_force(context: ApplyContext, claim: DedupRow) -> bool:
-    """Whether the key is still in force: it has not expired, or it is an open claim under a valid lease."""
-    return claim.expiry_ms > context.now_ms or _is_in_progress(context, claim)
+    return claim.expiry_ms > context.now_ms or _is_in_use(context, claim)
 
 
 def _belongs_to_other_lease(context: ApplyContext, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
@@ -162,8 +171,17 @@ def _belongs_to_other_lease(context: ApplyContext, claim: DedupRow, command: com
     return _is_leased(context, claim.execution, claim.token)
 
 
-def _is_in_progress(context: ApplyContext, claim: DedupRow) -> bool:
-    return not claim.completed and _is_leased(context, claim.execution, claim.token)
+def _is_in_use(context: ApplyContext, claim: DedupRow) -> bool:
+    """Whether the key outlasts its expiry: as an open claim under a valid lease, or by `keep_while_unfinished`."""
+    if not claim.completed:
+        return _is_leased(context, claim.execution, claim.token)
+    if not claim.occurrence:
+        return False
+    execution_row = context.executions.get(keys.pack_id(claim.execution))
+    if execution_row is not None and not is_finished(execution_row):
+        return True
+    job, scheduled_for_ms = keys.unpack_pair(claim.occurrence)
+    return has_open_replay(context, keys.pack_id(job), scheduled_for_ms)
 
 
 def _is_leased(context: ApplyContext, execution: int, token: int) -> bool:

@@ -23,8 +23,9 @@ from raftsched.store.writer import Writer
 # A key in `meta`. It is present if the table had rows at the upgrade to level 2, so old places must be checked too.
 META_HAS_OLD_PLACES = b"dedup_of_level_1"
 
-# expiry_ms u64, keep_ms u64, execution u64, token u64, completed u8, then the result
-_ROW = struct.Struct(">QQQQ?")
+# expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, then the result
+_ROW = struct.Struct(">QQQQB")
+_COMPLETED, _HAS_OCCURRENCE = 1, 2
 _DIGEST_BYTES = 20
 _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 
@@ -40,7 +41,8 @@ class DedupRow(NamedTuple):
     """The claim of a dedup key, decoded. `result` is set once the key is completed.
 
     `execution` and its lease's `token` identify the attempt that claimed the key. `keep_ms` is how long the handler
-    asked for the key to be kept.
+    asked for the key to be kept. `occurrence` is set only for `keep_while_unfinished`: it is the execution's (job u64,
+    scheduled_for_ms u64), by which its replays are found after retention has removed the execution itself.
     """
 
     expiry_ms: int
@@ -49,13 +51,18 @@ class DedupRow(NamedTuple):
     token: int
     completed: bool
     result: bytes = b""
+    occurrence: bytes = b""
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
-        return cls._make((*_ROW.unpack_from(value), value[_ROW.size :]))
+        *numbers, flags = _ROW.unpack_from(value)
+        end = _ROW.size + (2 * keys.ID_BYTES if flags & _HAS_OCCURRENCE else 0)
+        return cls._make((*numbers, bool(flags & _COMPLETED), value[end:], value[_ROW.size : end]))
 
     def pack(self) -> bytes:
-        return _ROW.pack(*self[:-1]) + self.result
+        flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0)
+        head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, flags)
+        return head + self.occurrence + self.result
 
 
 def expiry_key(expiry_ms: int, place: bytes) -> bytes:

@@ -255,3 +255,21 @@ def test_keys_from_level_1_stay_valid_until_they_expire(tmp_path: Path) -> None:
         node.batch()
         assert dedup.forget_expired(node.machine._context, 10) == 2
         assert claim(node, token, 2, key="done").claimed
+
+
+def test_a_key_can_be_kept_until_its_execution_and_all_replays_have_finished(node: Node) -> None:
+    session = node.open_session()
+    leased = node.run(session)
+    claim(node, leased.token, keep_ms=1_000, keep_while_unfinished=True)
+    complete(node, leased.token, result=b"once")
+    for execution in (1, 2, 3):
+        node.advance(2 * DAY_MS)
+        assert claim(node, leased.token, execution).result == b"once"
+        node.fail(leased.token, [execution], permanent=True)
+        node.reclaim_all(age_ms=1_000)
+        node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution)))
+        leased = node.lease(session)
+    node.ack(leased.token, [4])
+    node.advance(2 * DAY_MS)
+    node.reclaim_all()
+    assert node.table("dedup") == []
